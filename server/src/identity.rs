@@ -185,7 +185,7 @@ impl From<IdentityError> for StopReason {
             IdentityError::Damaged { .. } => ("IdentityDamaged", IDENTITY_DAMAGED),
             IdentityError::Format { .. } => (
                 "DataDirFormat",
-                "start the build that wrote it; to move the data to this build, use `elastickv-admin kv export` and `kv import`",
+                "nothing was changed; start the build that wrote it; to move the data to this build, use `elastickv-admin kv export` and `kv import`",
             ),
         };
         StopReason::refused(name, error, remedy)
@@ -248,8 +248,8 @@ mod tests {
             std::fs::write(&path, text).unwrap();
             load(dir.path(), "n1").unwrap_err().name
         };
-        assert_eq!(refusal(&good.replace("\"format\": 5", "\"format\": 4")), "DataDirFormat");
-        assert_eq!(refusal(r#"{"format": 7, "other_field": 1}"#), "DataDirFormat");
+        assert_eq!(refusal(&good.replace("\"format\": 7", "\"format\": 6")), "DataDirFormat");
+        assert_eq!(refusal(r#"{"format": 8, "other_field": 1}"#), "DataDirFormat");
         assert_eq!(refusal(&good.replace("store_id", "stored_id")), "IdentityDamaged");
         assert_eq!(refusal(&good.replace("0101-", "0102-")), "IdentityDamaged");
         assert_eq!(refusal(""), "IdentityDamaged");

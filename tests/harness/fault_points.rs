@@ -29,7 +29,7 @@ pub struct ReachedPoint {
 }
 
 impl FaultPoints {
-    pub(crate) fn below(dir: PathBuf) -> Result<Self> {
+    pub fn below(dir: PathBuf) -> Result<Self> {
         fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
         Ok(Self { dir })
     }

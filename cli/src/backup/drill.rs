@@ -168,7 +168,6 @@ async fn restore_and_digest(
     let survey = loop {
         let is_ready = |survey: &Survey| {
             survey.leader().and_then(|leader| leader.facts()).is_some_and(|node| node.ready)
-                && survey.cluster_version() > Some(1)
         };
         match temporary.survey().await {
             Ok(survey) if is_ready(&survey) => break survey,

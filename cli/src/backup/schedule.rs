@@ -19,8 +19,6 @@ use crate::runner::confirm::{IrreversibleStep, confirm};
 use crate::runner::leader::{find_leader, leader_target};
 use crate::ui::Ui;
 
-/// The cluster version that can store `--not-needed`.
-const NOT_NEEDED_VERSION: u32 = 2;
 const HOUR_MS: u64 = 3_600_000;
 pub(crate) const DEFAULT_SCHEDULE: v1::BackupSchedule = v1::BackupSchedule {
     url: String::new(),
@@ -37,11 +35,6 @@ pub(crate) async fn run(session: &Session, ui: &Ui, args: &ScheduleArgs) -> Comm
     let survey = find_leader(session, expected).await?;
     let mut request =
         v1::ScheduleBackupsRequest { schedule: None, not_needed: args.not_needed, needed: false };
-    if args.not_needed && survey.cluster_version() < Some(NOT_NEEDED_VERSION) {
-        let text = format!("--not-needed requires cluster version {NOT_NEEDED_VERSION}");
-        return Err(CliError::new(Code::VersionUnsupported, text)
-            .hint("{cli} cluster finalize-upgrade   # then run this command again"));
-    }
     // `--off` must also work if the cluster cannot decode its schedule.
     if args.off {
         let declined = args.not_needed.then_some("doctor no longer warns that the cluster has no backups");

@@ -19,8 +19,6 @@ use crate::error::{Blocker, CliError, Code};
 use crate::output::notation::Notation;
 use crate::progress::ProgressText;
 
-const NO_PREVIEWS: &str = "whether the server accepts the change, because its build has no previews";
-
 fn as_preview_if<M>(is_preview: bool, mut request: Request<M>) -> Request<M> {
     if is_preview {
         request.extensions_mut().insert(Preview);
@@ -106,13 +104,7 @@ impl Session {
         {
             result = call().await;
         }
-        let response = match result.map_err(|error| self.error(error)) {
-            Err(error) if is_preview && error.code() == Code::NotElastickv => {
-                self.note_unchecked(NO_PREVIEWS);
-                return Ok(None);
-            }
-            result => result?,
-        };
+        let response = result.map_err(|error| self.error(error))?;
         // If `survey` has run, it has already warned about the use of a cached address.
         if self.facts.borrow().cluster_id.is_none() && self.client.other_members().contains(&response.from) {
             self.warn_of_remembered_member(&response.from);
@@ -133,7 +125,7 @@ impl Session {
     }
 
     /// Like [`Self::ask`], for a change. In a dry run, the member only checks it, and the response is empty.
-    pub(crate) async fn change_member<M: Clone, T: Default>(
+    pub(crate) async fn change_member<M: Clone, T>(
         &self,
         address: &PeerAddress,
         time_limit: TimeLimit,
@@ -144,14 +136,7 @@ impl Session {
             let response = rpc(channel, as_preview_if(self.is_dry_run(), request)).await;
             response.inspect(|response| self.read_unchecked(response.metadata()))
         };
-        match self.ask(address, time_limit, message, rpc).await {
-            Ok(response) => Ok(response.message),
-            Err(failure) if self.is_dry_run() && failure.reason() == Some(ErrorReason::UnknownCall) => {
-                self.note_unchecked(NO_PREVIEWS);
-                Ok(T::default())
-            }
-            Err(failure) => Err(failure),
-        }
+        Ok(self.ask(address, time_limit, message, rpc).await?.message)
     }
 
     /// Shows the error and sleeps. Returns the error if the deadline comes first.

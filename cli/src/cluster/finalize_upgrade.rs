@@ -1,10 +1,10 @@
 //! `cluster finalize-upgrade`
 
-use elastickv_proto::v1::{EncryptionStatusRequest, RaiseVersionRequest};
+use elastickv_proto::v1::RaiseVersionRequest;
 
 use super::args::FinalizeUpgradeArgs;
 use super::reports::UpgradeReport;
-use crate::client::{CallPlan, Session, Survey, SurveyedMember, TimeLimit, encryption_rpc, rpc};
+use crate::client::{CallPlan, Session, SurveyedMember, TimeLimit, rpc};
 use crate::report::CommandOutput;
 use crate::runner::CommandResult;
 use crate::runner::confirm::{IrreversibleStep, confirm};
@@ -19,17 +19,15 @@ pub(crate) async fn run(
     begin_change(session, &args.change).await?;
     let survey = query_members(session).await?;
     let (cluster_name, active) = (&survey.cluster_name, survey.cluster_version().unwrap_or_default());
-    let output = async |cluster_version, unchanged| {
-        let needs_rewrite = needs_rewrite(session, &survey).await;
-        let report =
-            UpgradeReport { cluster_name: cluster_name.clone(), cluster_version, unchanged, needs_rewrite };
+    let output = |cluster_version, unchanged| {
+        let report = UpgradeReport { cluster_name: cluster_name.clone(), cluster_version, unchanged };
         CommandOutput::changed(report, !unchanged)
     };
     // If any member supports a newer version, the leader either raises the version or names the other members.
     let nodes = survey.members.iter().filter_map(SurveyedMember::facts);
     let newest = nodes.map(|node| node.build.newest_cluster_version).max();
     let Some(version) = newest.filter(|newest| *newest > active) else {
-        return Ok(output(active, true).await);
+        return Ok(output(active, true));
     };
     let step = IrreversibleStep {
         consequences: vec![
@@ -44,15 +42,5 @@ pub(crate) async fn run(
     session.progress().say(format!("raising the cluster version to {version}"));
     let plan = CallPlan { time_limit: TimeLimit::Work, ..CallPlan::idempotent_write(leader_target(&survey)) };
     let response = session.call(plan, &RaiseVersionRequest { version }, rpc::raise_version).await?;
-    Ok(output(version, response.message.unchanged).await)
-}
-
-/// The upgrade has succeeded even if this query fails.
-async fn needs_rewrite(session: &Session, survey: &Survey) -> bool {
-    let plan = CallPlan::read(leader_target(survey));
-    let query = session.call(plan, &EncryptionStatusRequest {}, encryption_rpc::status);
-    let stage = session.with_call_time_limit(query).await.ok().and_then(|status| status.message.facts?.stage);
-    stage.is_some_and(|stage| {
-        stage.rewritten_index.is_some() && stage.encrypts_files && stage.files_encrypted_index.is_none()
-    })
+    Ok(output(version, response.message.unchanged))
 }

@@ -109,7 +109,7 @@ fn examine_scrub(survey: &Survey, examination: &mut Examination) {
     }
 }
 
-/// Asks each member, because each has its own access file. Before cluster version 2, a member may not know the call.
+/// Asks each member, because each has its own access file.
 async fn examine_credentials(session: &Session, survey: &Survey, examination: &mut Examination) {
     let has_tls =
         |member: &&SurveyedMember| member.facts().is_some_and(|node| node.certificate_ends_ms.is_some());
@@ -120,11 +120,7 @@ async fn examine_credentials(session: &Session, survey: &Survey, examination: &m
     let results = join_all(addresses.map(ask)).await;
     let answers = Vec::from_iter(results.iter().flatten().map(|response| &response.message));
     if let Some(failure) = results.iter().find_map(|result| result.as_ref().err()) {
-        if survey.cluster_version() >= Some(2) {
-            examination.not_examined(CREDENTIAL_CHECK, failure.to_string());
-        } else {
-            examination.not_named(CREDENTIAL_CHECK, failure.to_string());
-        }
+        examination.not_examined(CREDENTIAL_CHECK, failure.to_string());
     }
     if answers.iter().any(|answer| !answer.lists_all) {
         examination.not_named("the ends of the credentials of others", "this needs the role admin");

@@ -46,31 +46,20 @@ pub(super) async fn pursue(
     kind: Kind,
     rate: RateLimit,
 ) -> Result<FollowedGoal, CliError> {
-    let mut request = v1::SetKeyGoalRequest {
+    let request = v1::SetKeyGoalRequest {
+        request_id: Bytes::copy_from_slice(session.new_request_id().as_bytes()),
         expected_cluster_id: expected_cluster_id(survey),
         reason: session.reason().to_owned(),
         rate: rate.to_wire(),
         kind: Some(kind),
-        ..v1::SetKeyGoalRequest::default()
     };
     session.set_unknown_outcome_hint("run the same command again");
     let mut follower = Follower::new(session, survey);
-    loop {
-        request.request_id = Bytes::copy_from_slice(session.new_request_id().as_bytes());
-        let plan =
-            CallPlan { time_limit: TimeLimit::Work, ..CallPlan::idempotent_write(follower.leader.clone()) };
-        let status = session.call(plan, &request, encryption_rpc::set_goal).await?.message;
-        let goal =
-            status.goal.ok_or_else(|| CliError::new(Code::Unexpected, "the leader returned no goal"))?;
-        let begun = *request.begun_index.get_or_insert(goal.begun_index);
-        // A new leader lacks a goal from before cluster version 2. The same request then continues the work.
-        let is_replicated = goal.replicated;
-        let followed = follower.follow(goal.clone()).await;
-        if let Some(mut followed) = followed.or_else(|| is_replicated.then(|| superseded(goal))) {
-            followed.goal.begun_index = begun;
-            return Ok(followed);
-        }
-    }
+    let plan =
+        CallPlan { time_limit: TimeLimit::Work, ..CallPlan::idempotent_write(follower.leader.clone()) };
+    let status = session.call(plan, &request, encryption_rpc::set_goal).await?.message;
+    let goal = status.goal.ok_or_else(|| CliError::new(Code::Unexpected, "the leader returned no goal"))?;
+    Ok(follower.follow(goal.clone()).await.unwrap_or_else(|| superseded(goal)))
 }
 
 /// Follows a goal that another command has set. Returns why it has not finished.
@@ -112,7 +101,7 @@ impl<'a> Follower<'a> {
         let mut rewrite = None;
         loop {
             let view = GoalView::from(&goal);
-            session.set_interruption_error(goes_on(&view, "interrupted"));
+            session.set_interruption_error(goes_on("interrupted"));
             match rewrite.as_ref().map(JobView::from) {
                 Some(job) => session.progress().show(job.title(), job.bars()),
                 None => session.progress().say(view.activity()),
@@ -126,7 +115,7 @@ impl<'a> Follower<'a> {
             let status = match self.get().await {
                 Ok(status) => status,
                 Err(error) => {
-                    return Some(FollowedGoal { problem: Some(goes_on(&view, error.message())), goal });
+                    return Some(FollowedGoal { problem: Some(goes_on(error.message())), goal });
                 }
             };
             goal = status.goal.filter(|now| now.begun_index == goal.begun_index)?;
@@ -135,14 +124,10 @@ impl<'a> Follower<'a> {
     }
 }
 
-fn goes_on(goal: &GoalView, cause: &str) -> CliError {
-    let error = CliError::new(Code::OperationGoesOn, format!("{cause}; the goal is not reached yet"));
-    if goal.replicated {
-        return error.state(GOES_ON).hint(WATCH);
-    }
-    error
-        .state("the leader continues the work; before `cluster finalize-upgrade`, a new leader does not")
-        .hint("run the same command again")
+fn goes_on(cause: &str) -> CliError {
+    CliError::new(Code::OperationGoesOn, format!("{cause}; the goal is not reached yet"))
+        .state(GOES_ON)
+        .hint(WATCH)
 }
 
 fn problem(goal: &GoalView) -> Option<CliError> {
@@ -154,7 +139,7 @@ fn problem(goal: &GoalView) -> Option<CliError> {
         _ if goal.needs_operator => CliError::new(Code::GateRefused, goal.activity())
             .state("the finished steps stay in effect, and the cluster tries the next one again")
             .hint("remove the cause, then run this again; or give up: {cli} encryption goal cancel"),
-        _ => goes_on(goal, &goal.activity()),
+        _ => goes_on(&goal.activity()),
     })
 }
 

@@ -10,7 +10,7 @@ use elastickv_types::millis;
 
 use self::args::{CanArgs, ChangedUserArgs, PrivilegeArgs, UserCommand};
 use self::reports::{AccessReport, UserChangeReport, UserReport, UserStep, UsersReport};
-use crate::client::{CallPlan, Session, Survey, rpc};
+use crate::client::{CallPlan, Session, rpc};
 use crate::error::{CliError, Code, ExitStatus, Warning};
 use crate::output::amounts::{Millis, non_empty};
 use crate::report::CommandOutput;
@@ -101,9 +101,6 @@ async fn change(
     let name = args.name.user.clone();
     let survey = find_leader(session, args.expect.expect_cluster.as_deref()).await?;
     let lifetime = new_lifetime(&change);
-    if lifetime.is_some() {
-        require_second_version(&survey, "--valid-for")?;
-    }
     let expiry = lifetime.map(|lifetime| format!("the new secrets expire after {lifetime}"));
     session.describe_effects(effects(&name, &change).into_iter().chain(expiry));
     session.set_unknown_outcome_hint(format!(
@@ -137,15 +134,6 @@ fn new_lifetime(change: &Change) -> Option<Millis> {
         }
         _ => None,
     }
-}
-
-/// A node of 0.1.0 would ignore a new field of a request.
-fn require_second_version(survey: &Survey, what: &str) -> Result<(), CliError> {
-    if survey.cluster_version() >= Some(2) {
-        return Ok(());
-    }
-    Err(CliError::new(Code::VersionUnsupported, format!("{what} requires cluster version 2"))
-        .hint("{cli} cluster finalize-upgrade   # then run this command again"))
 }
 
 /// `plaintext` names a new secret that the cluster does not encrypt.

@@ -74,7 +74,7 @@ fn node(number: u8, role: GroupRole, applied: u64, members: &[MembershipEntry]) 
         cluster_name: "prod-tokyo".to_owned(),
         address: address(number),
         build: BuildView {
-            version: "0.1.0".to_owned(),
+            version: "1.2.3".to_owned(),
             sha: "9f2c1e0b77aa".to_owned(),
             oldest_cluster_version: 1,
             newest_cluster_version: 1,

@@ -5,6 +5,9 @@
 //! it creates the Raft group with all nodes as members. The other nodes accept the first invitation from a node in
 //! `--bootstrap-members`. After a crash, the node continues the bootstrap when it restarts.
 //!
+//! The first entry of the group names the newest cluster version that all founders support. A cluster therefore never
+//! exists without its version.
+//!
 //! Operators often leave the bootstrap flags in a systemd unit file. If a member then loses its disk, it restarts with
 //! these flags and an empty directory. This node must not create a second cluster. So it refuses to bootstrap if a
 //! listed node already belongs to a cluster. It also refuses if a member of its former cluster calls it. With
@@ -13,6 +16,8 @@
 use std::time::Duration;
 
 use elastickv_consensus::Member;
+use elastickv_fsm::SupportedVersions;
+use elastickv_sys::failpoint;
 use elastickv_types::{ClusterId, NodeName, PeerAddress, StoreId};
 use futures_util::future::join_all;
 
@@ -40,7 +45,7 @@ pub(crate) async fn create_or_join_cluster(node: &Node) -> Result<(), StopReason
         ClusterSetup::Bootstrap => {
             wait_for_former_cluster(node).await?;
             get_or_create_cluster(node)?;
-            initialize(node, vec![own_member(node)]).await
+            initialize(node, founders(vec![own_member(node)])?).await
         }
         ClusterSetup::BootstrapMembers(members)
             if members.iter().map(|(name, _)| name).min() == Some(&node.config.node_name) =>
@@ -62,12 +67,24 @@ pub(crate) async fn create_or_join_cluster(node: &Node) -> Result<(), StopReason
     }
 }
 
-fn own_member(node: &Node) -> Member {
-    Member {
-        name: node.config.node_name.clone(),
-        address: node.config.advertise.clone(),
-        store_id: node.identity.store_id(),
-    }
+fn own_member(node: &Node) -> (Member, SupportedVersions) {
+    let config = &node.config;
+    let member = Member::new(config.node_name.clone(), config.advertise.clone(), node.identity.store_id());
+    (member, SupportedVersions::of_this_build())
+}
+
+/// Gives the members the newest cluster version that all of them support.
+fn founders(candidates: Vec<(Member, SupportedVersions)>) -> Result<Vec<Member>, StopReason> {
+    let builds = Vec::from_iter(candidates.iter().map(|(_, versions)| *versions));
+    let Some(version) = SupportedVersions::newest_common(&builds) else {
+        let each = candidates.iter().map(|(member, versions)| format!("{} supports {versions}", member.name));
+        let what =
+            format!("the founders have no common cluster version: {}", Vec::from_iter(each).join(", "));
+        let remedy = "install the same build on all of them, then start again";
+        return Err(StopReason::refused("ClusterVersionUnsupported", what, remedy));
+    };
+    let founder = |(member, _)| Member { founding_version: Some(version), ..member };
+    Ok(candidates.into_iter().map(founder).collect())
 }
 
 /// Returns the cluster of this node. If the node has no cluster, this function generates a cluster id and stores it
@@ -86,9 +103,12 @@ fn get_or_create_cluster(node: &Node) -> Result<ClusterIdentity, StopReason> {
 }
 
 async fn initialize(node: &Node, members: Vec<Member>) -> Result<(), StopReason> {
+    failpoint!(FoundersInvited);
     node.control_group().initialize(members).await.map_err(|error| {
         StopReason::fault("GroupUnusable", format!("cannot create the Raft group: {error}"), "start again")
-    })
+    })?;
+    failpoint!(ClusterCreated);
+    Ok(())
 }
 
 /// Waits briefly to detect whether this node was a member of a cluster before. If so, the members of that cluster will
@@ -124,7 +144,10 @@ async fn invite_members(node: &Node, listed: &[(NodeName, PeerAddress)]) -> Resu
         // A refusal is final, even if other nodes have not answered yet.
         let responses = results.into_iter().collect::<Result<Vec<_>, StopReason>>()?;
         let result = match responses.into_iter().collect::<Result<Vec<_>, _>>() {
-            Ok(members) => invite(node, &members, &get_or_create_cluster(node)?).await.map(|()| members),
+            Ok(candidates) => {
+                let members = founders(candidates)?;
+                invite(node, &members, &get_or_create_cluster(node)?).await.map(|()| members)
+            }
             Err(reason) => Err(reason),
         };
         match result {
@@ -144,7 +167,7 @@ async fn identify(
     node: &Node,
     name: &NodeName,
     address: &PeerAddress,
-) -> Result<Result<Member, String>, StopReason> {
+) -> Result<Result<(Member, SupportedVersions), String>, StopReason> {
     if *name == node.config.node_name {
         return Ok(Ok(own_member(node)));
     }
@@ -167,7 +190,8 @@ async fn identify(
         return Err(StopReason::refused("WrongNode", what, remedy));
     }
     let store_id = StoreId::from_slice(&identity.store_id);
-    let member = |store_id| Member { name: name.clone(), address: address.clone(), store_id };
+    let versions = crate::build::versions_of(&identity.build.unwrap_or_default());
+    let member = |store_id| (Member::new(name.clone(), address.clone(), store_id), versions);
     Ok(store_id.map(member).ok_or_else(|| format!("{name} did not report its store id")))
 }
 

@@ -25,6 +25,7 @@ pub fn lock(files: &SharedFiles, dir: &Path) -> Result<FileLock, StopReason> {
         let remedy = "check that it exists, belongs to this user and is on a writable file system";
         StopReason::refused("DataDirUnusable", what, remedy)
     };
+    elastickv_datadir::check_format(&**files, dir)?;
     files.create_dir_all(dir).map_err(unusable)?;
     restrict_access(dir)?;
     elastickv_datadir::lock(&**files, dir).map_err(|error| match error {

@@ -80,7 +80,7 @@ mod tests {
         let member = |name: &&str| {
             let name: NodeName = name.parse().unwrap();
             let (address, store_id) = ("127.0.0.1:1".parse().unwrap(), StoreId::from_bytes([1; 16]));
-            (name.full_id(), Member { name, address, store_id })
+            (name.full_id(), Member::new(name, address, store_id))
         };
         Membership { voters: Vec::new(), members: names.iter().map(member).collect() }
     }

@@ -6,7 +6,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_fsm::ClusterVersion;
 use elastickv_store::{Call, Group, Procedure, Store, StoreError};
 use elastickv_sys::periodic;
 use elastickv_sys::safety_rules::SafetyRule;
@@ -48,7 +47,7 @@ async fn watch(store: Store, space: Arc<DiskSpaceMonitor>, retention: Duration) 
         drop(groups);
         let room = space.room();
         room_before = if held.is_empty() { room } else { room_before.max(room) };
-        if room <= room_before / 2 && store.groups().has_version(ClusterVersion::SECOND) {
+        if room <= room_before / 2 {
             join_all(held.into_iter().map(|group| give_up(&store, group, room))).await;
         }
     }

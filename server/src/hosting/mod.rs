@@ -24,7 +24,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use elastickv_consensus::{GroupError, GroupHandle, LeaderTransferError, NodeKeys};
-use elastickv_fsm::ClusterVersion;
 use elastickv_store::Store;
 use elastickv_sys::task;
 use elastickv_types::{FullNodeId, GroupId, ReplicaId};
@@ -224,12 +223,9 @@ impl Hosting {
     pub(crate) async fn shut_down(&self) -> Result<(), String> {
         let replicas = self.replicas();
         let results = join_all(replicas.iter().map(|replica| replica.handle().shutdown())).await;
-        // 0.1.0 would change the log, and leave the record marked as final.
-        let records_ends = self.store.groups().has_version(ClusterVersion::SECOND);
         for (replica, result) in replicas.iter().zip(&results) {
             replica.small_files.release();
-            if records_ends
-                && result.is_ok()
+            if result.is_ok()
                 && let Err(error) = replica.handle().record_log_end()
             {
                 tracing::warn!(group = %replica.handle().id(), %error, "cannot record the end of a log");

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use elastickv_consensus::{ComparisonSchedule, GroupHandle};
-use elastickv_fsm::ClusterVersion;
 use elastickv_sys::worker::WorkerError;
 use elastickv_sys::{periodic, task};
 
@@ -27,7 +26,7 @@ impl Hosting {
         let store = self.store.clone();
         let comparisons = replica.clone().compare_regularly(schedule);
         replica.supervisor().start("comparison", async move {
-            while !store.groups().has_version(ClusterVersion::SECOND) {
+            while !store.groups().has_cluster() {
                 periodic::sleep(CHECK_INTERVAL).await;
             }
             comparisons.await;
@@ -56,9 +55,8 @@ impl Hosting {
     }
 
     fn scrub_next_file(&self, hosted: &HostedReplica) -> Result<Option<u64>, WorkerError> {
-        let needs_copies = self.store.groups().has_version(ClusterVersion::SECOND);
-        let verify_small_files = || hosted.small_files.verify(hosted.handle().replica(), needs_copies);
-        if hosted.small_files.is_incomplete(needs_copies) {
+        let verify_small_files = || hosted.small_files.verify(hosted.handle().replica());
+        if hosted.small_files.is_incomplete() {
             verify_small_files().map_err(WorkerError::permanent)?;
         }
         if self.opener.config.scrub_rate.is_none() {

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use elastickv_consensus::SyncTimes;
-use elastickv_fsm::ClusterVersion;
 use elastickv_store::{Call, Procedure, StoreError};
 use elastickv_sys::periodic;
 use elastickv_sys::safety_rules::SafetyRule;
@@ -47,15 +46,11 @@ impl Hosting {
     /// Whether this disk is too slow for any request, and that of a member is much faster, even if it is slow too.
     pub(super) async fn is_stalled_beside(&self, member: FullNodeId) -> bool {
         let own = self.sync_time(|times| times.latest);
-        if own < STALLED_SYNC || !self.compares_disks() {
+        if own < STALLED_SYNC || SafetyRule::DiskComparison.is_disabled() {
             return false;
         }
         let other = self.store.call_member(&LatestSync, member, &(), ANSWER_TIMEOUT).await;
         other.is_ok_and(|sync_ms| sync_ms <= millis(own / SLOWER_BY))
-    }
-
-    fn compares_disks(&self) -> bool {
-        self.store.groups().has_version(ClusterVersion::SECOND) && !SafetyRule::DiskComparison.is_disabled()
     }
 
     fn sync_time(&self, pick: fn(SyncTimes) -> Duration) -> Duration {
@@ -73,7 +68,7 @@ impl Hosting {
 
     /// Whether at least half of the other members need no longer than `limit`.
     async fn are_others_faster(&self, limit: Duration) -> bool {
-        if !self.compares_disks() {
+        if SafetyRule::DiskComparison.is_disabled() {
             return false;
         }
         let others = self.store.call_members::<LatestSync>(&()).await;

@@ -85,27 +85,24 @@ impl SmallFiles {
     }
 
     /// Whether the files need a check before the next pass of the scrub. Reads no file.
-    pub fn is_incomplete(&self, needs_copies: bool) -> bool {
+    pub fn is_incomplete(&self) -> bool {
         let state = self.state.lock();
-        !state.is_verified
-            || (needs_copies && state.copies.len() < state.list.iter().filter(|file| file.exists()).count())
+        !state.is_verified || state.copies.len() < state.list.iter().filter(|file| file.exists()).count()
     }
 
-    /// Writes the damaged files again. 0.1.0 would not update a copy, so it must be unable to start once one exists.
-    pub fn verify(&self, replica: &Replica, needs_copies: bool) -> io::Result<()> {
+    /// Writes the damaged files again, and creates the missing copies.
+    pub fn verify(&self, replica: &Replica) -> io::Result<()> {
         let mut state = self.state.lock();
         let State { list, is_verified, copies } = &mut *state;
         let mut check = |path: &Path, bytes: &[u8]| {
             if !small_file::verify(&*self.files, path, bytes)? {
                 replica.record_damage(path, &"it was written again");
             }
-            if needs_copies {
-                let copy = small_file::copy_path(path);
-                if !small_file::verify(&*self.files, &copy, bytes)? && copies.contains(&copy) {
-                    replica.record_damage(&copy, &"it was written again");
-                }
-                copies.insert(copy);
+            let copy = small_file::copy_path(path);
+            if !small_file::verify(&*self.files, &copy, bytes)? && copies.contains(&copy) {
+                replica.record_damage(&copy, &"it was written again");
             }
+            copies.insert(copy);
             Ok(())
         };
         list.iter().try_for_each(|file| file.with_content(&mut check))?;

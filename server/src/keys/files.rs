@@ -40,7 +40,7 @@ pub struct FileKeyManager {
 /// The members that the hints name. Their roles are unknown.
 pub fn hinted_membership(hints: &KeyHints) -> Membership {
     let member = |HintedMember { name, address, store_id }: HintedMember| {
-        Some((name.full_id(), Member { name, address: address.parse().ok()?, store_id }))
+        Some((name.full_id(), Member::new(name, address.parse().ok()?, store_id)))
     };
     Membership { voters: Vec::new(), members: hints.members.iter().cloned().filter_map(member).collect() }
 }

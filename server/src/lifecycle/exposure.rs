@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_backup::{BackupState, KnownBackup};
-use elastickv_fsm::{ClusterVersion, UnixMillis, UpkeepChange};
+use elastickv_fsm::{UnixMillis, UpkeepChange};
 use elastickv_kek::kms::KmsService;
 use elastickv_kek::{KekUri, file};
 use elastickv_lifecycle::exposure::{
@@ -59,7 +59,6 @@ async fn remember_exposed_kek(node: &Node, members: &[(NodeName, Option<MemberSe
     let known = control.goals.exposed_kek.as_ref().map(|exposed| exposed.kek.identity());
     if let Some(&kek) = keks_beside_data(&control, members).first()
         && known != Some(kek.identity())
-        && control.cluster_version >= ClusterVersion::SECOND
         && !SafetyRule::RememberExposedKek.is_disabled()
     {
         let save = save_upkeep(node, UpkeepChange::ExposeKek(kek.clone()));
@@ -78,9 +77,9 @@ pub(crate) async fn judge(node: &Arc<Node>, may_name_users: bool) -> Exposure {
             created: UnixMillis::new(it.from.unix_ms()),
             is_mounted: it.target.starts_with("file:"),
             is_unfinished,
-            recovery_keys: it.recovery_keys().iter().map(ToString::to_string).collect(),
+            recovery_keys: it.recovery_keys.iter().map(ToString::to_string).collect(),
         };
-        let unfinished = state.unfinished().iter().map(|it| evidence(it, true));
+        let unfinished = state.unfinished.iter().map(|it| evidence(it, true));
         state.backups.iter().map(|it| evidence(it, false)).chain(unfinished).collect()
     });
     let stored = stored.ok().and_then(Result::ok);
@@ -154,10 +153,7 @@ fn own_secrets(node: &Node) -> MemberSecrets {
     let mut secrets = MemberSecrets { credentials: logins(node), ..MemberSecrets::default() };
     let Some(loaded) = node.keys.as_ref().map(|keys| keys.settings.loaded()) else { return secrets };
     secrets.accepts_kek_beside_data = loaded.config.accepts_kek_beside_data;
-    if !loaded.config.recovery_keys.is_empty() && node.store.groups().has_version(ClusterVersion::SECOND) {
-        secrets.recovery_keys =
-            Some(loaded.config.recovery_keys.iter().map(|key| key.name().to_string()).collect());
-    }
+    secrets.recovery_keys = loaded.config.recovery_keys.iter().map(|key| key.name().to_string()).collect();
     for (uri, kek) in loaded.iter() {
         let place = match uri {
             KekUri::File(path) => place_of(node, Some(path)),

@@ -3,7 +3,6 @@
 pub mod driver;
 pub mod exposure;
 mod facts;
-mod first_version;
 mod groups;
 mod members;
 mod replicas;
@@ -38,11 +37,6 @@ pub fn start(node: &Arc<Node>, started_ms: u64) -> Arc<Operations> {
         rotate_older_than: node.config.encryption.rotate_on_startup.then(|| UnixMillis::new(started_ms)),
     });
     node.store.supervisor().start("encryption operations", operations.clone().run());
-    if node.is_founder {
-        node.store
-            .supervisor()
-            .start("first version", first_version::raise(node.clone(), operations.clone()));
-    }
     exposure::start(node);
     if node.config.encryption.required {
         node.store

@@ -10,7 +10,6 @@ mod resources;
 use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_fsm::ClusterVersion;
 use elastickv_store::{BytesByResource, Call, Procedure, ResourceKeys, Store, StoreError};
 use elastickv_sys::periodic;
 use elastickv_sys::worker::{Worker, WorkerError};
@@ -132,10 +131,8 @@ impl QuotaAccounting {
             keys.push(ResourceKeys { resource: Some(name.clone()), spans: resource.spans.clone() });
         }
         self.ledger.lock().set_resources(limited);
-        if self.store.groups().has_version(ClusterVersion::SECOND) {
-            self.store.quotas().set_resources(&keys);
-            self.store.call_members::<SetResources>(&keys).await;
-        }
+        self.store.quotas().set_resources(&keys);
+        self.store.call_members::<SetResources>(&keys).await;
         Ok(())
     }
 

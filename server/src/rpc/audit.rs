@@ -103,9 +103,10 @@ impl Node {
             return Err(ErrorResponse::precondition(ErrorReason::NoJournal, text));
         }
         self.identity.cluster_id().filter(|_| store.journal().is_enabled()).ok_or_else(|| {
-            ErrorResponse::precondition(
-                ErrorReason::ClusterVersionUnsupported,
-                "the journal needs cluster version 2",
+            ErrorResponse::new(
+                tonic::Code::Unavailable,
+                ErrorReason::NotReady,
+                "this node does not belong to a cluster yet",
             )
         })
     }

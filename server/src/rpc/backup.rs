@@ -10,13 +10,12 @@ use elastickv_backup::{
     KnownBackup, RestoreOutcome, RestoreRequest, RestoreScope, Schedule,
 };
 use elastickv_crypto::Compression;
-use elastickv_fsm::ClusterVersion;
 use elastickv_proto::v1::backup_server::Backup;
 use elastickv_proto::v1::follow_job_response::Outcome;
 use elastickv_proto::v1::{self, backup_target, object_request, restore_request};
 use elastickv_repository::{BackupError, Location, Moment, RecoveredKey, StorageReply, Verb, time_text};
 use elastickv_store::{CallEffect, ResourceKind, Role, Subject};
-use elastickv_types::{ErrorReason, KekLabel, Span, SpanSet, Timestamp, millis};
+use elastickv_types::{KekLabel, Span, SpanSet, Timestamp, millis};
 use tonic::{Request, Response, Status};
 
 use super::{RpcResult, wire};
@@ -169,7 +168,7 @@ pub(super) fn known_backup(state: &BackupState, backup: &KnownBackup) -> v1::Kno
         failure: backup.check.failure.as_ref().map(|failure| failure.error.to_string()).unwrap_or_default(),
         damaged: backup.is_damaged(),
         deleting: backup.check.is_deleted,
-        recovery_keys: backup.recovery_keys().iter().map(ToString::to_string).collect(),
+        recovery_keys: backup.recovery_keys.iter().map(ToString::to_string).collect(),
     }
 }
 
@@ -186,14 +185,9 @@ pub(super) fn schedule_message(schedule: &Schedule) -> v1::BackupSchedule {
 
 /// Also returns whether the cluster needs no backups. `None` leaves that as it is.
 pub(super) fn parse_schedule(
-    node: &Node,
     request: v1::ScheduleBackupsRequest,
 ) -> Result<(Option<Schedule>, Option<bool>), ErrorResponse> {
     let Some(schedule) = request.schedule else {
-        if request.not_needed && !node.store.groups().has_version(ClusterVersion::SECOND) {
-            let text = "the cluster needs version 2 to record that it needs no backups";
-            return Err(ErrorResponse::precondition(ErrorReason::ClusterVersionUnsupported, text));
-        }
         return Ok((None, (request.not_needed || request.needed).then_some(request.not_needed)));
     };
     let schedule = Schedule {
@@ -254,7 +248,7 @@ impl BackupService {
     fn known_backups(&self) -> Result<v1::KnownBackups, ErrorResponse> {
         let state = BackupState::of(&self.node.store).map_err(refusal)?;
         let now = self.node.store.groups().control().clock().wall_time();
-        let unfinished = state.unfinished().iter().filter(|backup| !state.is_growing(&backup.id));
+        let unfinished = state.unfinished.iter().filter(|backup| !state.is_growing(&backup.id));
         Ok(v1::KnownBackups {
             schedule: state.schedule.as_ref().map(schedule_message),
             stopped_schedule: state.stopped_schedule.as_ref().map(schedule_message),
@@ -386,7 +380,7 @@ impl Backup for BackupService {
         request: Request<v1::ScheduleBackupsRequest>,
     ) -> RpcResult<v1::ScheduleBackupsResponse> {
         let (caller, request) = self.begin(request).await?;
-        let (schedule, declines) = parse_schedule(&self.node, request)?;
+        let (schedule, declines) = parse_schedule(request)?;
         let off = if declines == Some(true) { "off, not needed" } else { "off" };
         let describe = |schedule: &Schedule| {
             let [every, keep] = [schedule.every, schedule.keep].map(humantime::format_duration);

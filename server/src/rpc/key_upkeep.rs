@@ -169,7 +169,6 @@ impl KeyUpkeepService {
             needs_operator: obstacle.is_some_and(|obstacle| obstacle.is_lasting),
             backups: progress.and_then(|progress| progress.backups).map(backups_to_wire).or(recorded),
             erasures: self.runner.node.control_state().goals.erasures_of(&goal).count() as u32,
-            replicated: self.driver.is_goal_replicated(),
         }
     }
 
@@ -302,33 +301,6 @@ impl KeyUpkeep for KeyUpkeepService {
         }))
     }
 
-    async fn rewrap_backups(
-        &self,
-        request: Request<v1::KekChangeRequest>,
-    ) -> RpcResult<v1::RewrappedBackups> {
-        let (caller, request) = Caller::with_message(request);
-        self.runner.check_cluster(&request.expected_cluster_id)?;
-        caller.announce(&self.runner.node.store, CallEffect::Repairs, "").await?;
-        Ok(Response::new(backups_to_wire(self.driver.rewrap_backups().await?)))
-    }
-
-    async fn record_leak(&self, request: Request<v1::KekChangeRequest>) -> RpcResult<v1::LeakStatus> {
-        let (caller, request) = Caller::with_message(request);
-        self.runner.check_cluster(&request.expected_cluster_id)?;
-        caller.announce(&self.runner.node.store, CallEffect::Repairs, "").await?;
-        let leak = self.driver.record_leak().await?;
-        Ok(Response::new(v1::LeakStatus {
-            to_rotate: leak
-                .to_rotate
-                .into_iter()
-                .map(|purpose| encryption::purpose(purpose).into())
-                .collect(),
-            contained: leak.is_contained,
-            has_schedule: leak.has_schedule,
-            backup_problem: leak.backup_problem.unwrap_or_default(),
-        }))
-    }
-
     async fn set_goal(&self, request: Request<v1::SetKeyGoalRequest>) -> RpcResult<v1::KeyGoalStatus> {
         let (caller, request) = Caller::with_message(request);
         self.runner.check_cluster(&request.expected_cluster_id)?;
@@ -355,8 +327,7 @@ impl KeyUpkeep for KeyUpkeepService {
             at: self.runner.node.wall_time(),
         };
         let rate = ByteRate::from_u64(request.rate);
-        let begun = request.begun_index.map(LogIndex::new);
-        let request = GoalRequest { origin, wish, rate, begun };
+        let request = GoalRequest { origin, wish, rate };
         if caller.is_preview {
             self.driver.check_goal(request).await?;
             return Ok(previewed(&["the preflight checks of the later steps"]));

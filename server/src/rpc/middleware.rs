@@ -176,8 +176,7 @@ impl AccessMiddleware {
 
 /// A preview passes through the same layers and the same handler as the real call.
 fn mark_preview(request: &mut Request<Body>) {
-    let real = previewed_path(request.uri().path()).filter(|_| !SafetyRule::Previews.is_disabled());
-    if let Some(uri) = real.and_then(|path| path.parse().ok()) {
+    if let Some(uri) = previewed_path(request.uri().path()).and_then(|path| path.parse().ok()) {
         *request.uri_mut() = uri;
         request.extensions_mut().insert(PreviewMark);
     }

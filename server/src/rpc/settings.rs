@@ -115,7 +115,7 @@ impl SettingsService {
                 draft.control != before
             }
             Change::Backups(request) => {
-                let (schedule, declines) = backup::parse_schedule(node, request)?;
+                let (schedule, declines) = backup::parse_schedule(request)?;
                 draft.unchecked.extend(backup::check_schedule(&self.backups, schedule.as_ref()).await?);
                 draft.control.declines_backups =
                     declines.unwrap_or(before.declines_backups && schedule.is_none());

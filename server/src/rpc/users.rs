@@ -104,9 +104,6 @@ impl Node {
                 ErrorResponse::new(Code::NotFound, ErrorReason::UnknownIssuer, text).into()
             }
             UserError::InvalidIssuer(_) => ErrorResponse::bad_request(ErrorReason::BadIssuer, text).into(),
-            UserError::OldVersion(_) => {
-                ErrorResponse::precondition(ErrorReason::ClusterVersionUnsupported, text).into()
-            }
             UserError::Store(error) => self.refusal(error),
         }
     }

@@ -7,7 +7,6 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_fsm::SupportedVersions;
 use elastickv_proto::v1::{data_server, dynamodb_server, s3_server, sharing_server, sqs_server};
 use elastickv_store::MemoryBudget;
 use elastickv_sys::clock::SystemClock;
@@ -39,7 +38,6 @@ const FREE_MEMORY_INTERVAL: Duration = Duration::from_millis(50);
 const RESIDENT_MEMORY_INTERVAL: Duration = Duration::from_millis(100);
 /// Less growth since the last return of free memory is not worth another one.
 const MIN_FREED_BYTES: u64 = 8 << 20;
-const FIRST_VERSION_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A thread for blocking work ends after this time without a job. The idle threads take turns, so with Tokio's default
 /// of ten seconds, a few jobs per second would keep all threads of a burst. The allocator holds megabytes for each.
@@ -190,12 +188,6 @@ async fn become_ready(node: &Arc<Node>) -> Result<(), StopReason> {
     boot::create_or_join_cluster(node).await?;
     while !node.reasons().iter().all(|reason| reason.kind == NotReadyKind::Starting) {
         tokio::time::sleep(POLL_INTERVAL).await;
-    }
-    if node.is_founder {
-        let newest = SupportedVersions::of_this_build().newest;
-        let raised = node.control_group().wait_for_state(|state| state.cluster_version() >= newest);
-        // The version stays lower if another founder runs an older build.
-        drop(tokio::time::timeout(FIRST_VERSION_TIMEOUT, raised).await);
     }
     node.hosting.wait_until_caught_up().await;
     node.store.users().wait_until_loaded().await;

@@ -139,9 +139,9 @@ impl ClusterConfig {
         Self { encrypted: true, ..self }
     }
 
-    /// The cluster behaves like one of 0.1.0. So it does not encrypt its files.
-    pub fn at_first_version(self) -> Self {
-        self.setting("testing-cluster-versions", "1-1")
+    /// The cluster encrypts its values and its log entries, but not the files around them.
+    pub fn with_plain_files(self) -> Self {
+        self.setting("testing-without", "file-encryption")
     }
 
     /// Encrypt from the first write on, with the KEK of another cluster. This cluster can restore its backups.

@@ -251,7 +251,7 @@ async fn a_recreated_sidecar_supports_keys_newer_than_the_last_snapshot() -> Res
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "release: slow"]
 async fn without_hints_a_recreated_sidecar_begins_with_the_keys_of_the_last_snapshot() -> Result<()> {
-    resync_with_older_snapshot(ClusterConfig::new("resync-no-hints").at_first_version(), "snapshot").await
+    resync_with_older_snapshot(ClusterConfig::new("resync-no-hints").with_plain_files(), "snapshot").await
 }
 
 async fn resync_with_older_snapshot(config: ClusterConfig, source: &str) -> Result<()> {

@@ -5,6 +5,7 @@ mod admin;
 mod common;
 mod diagnostics;
 mod failover;
+mod founding;
 mod interrupted_change;
 mod isolation;
 mod kill;

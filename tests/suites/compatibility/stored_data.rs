@@ -1,4 +1,4 @@
-//! This build reads the data directory and the backup of every release.
+//! This build reads the data directory and the backup of every release, and its own.
 //!
 //! Messages expire, and the cluster replaces old keys. The nodes therefore run with the clock of a fixed day.
 
@@ -15,10 +15,9 @@ use flate2::write::GzEncoder;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 
-use super::{Promises, check_promises, path, sample_data};
+use super::{Promises, RELEASES, check_promises, path, sample_data};
 use crate::artifacts::setup::{Account, Trial, YES};
 
-const RELEASES: [&str; 1] = ["0.1.0"];
 const WRITTEN_AT: &str = "2026-12-01T12:00:00Z";
 const READ_AT: &str = "2026-12-01T13:00:00Z";
 /// A data directory contains the address of its node. No other test uses this port.
@@ -27,21 +26,23 @@ const PORT: u16 = 14_990;
 const SETS: [&str; 2] = ["first", "second"];
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "gate: slow"]
 async fn the_data_and_the_backups_of_all_releases_can_be_read() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     // This socket keeps a concurrent run of this test away from the port.
     let _lock =
         wait::until("the port", TIMEOUT, async || Ok(TcpListener::bind(("127.0.0.1", PORT + 1))?)).await?;
-    ensure!(
-        RELEASES.contains(&env!("CARGO_PKG_VERSION")),
-        "add this version to RELEASES, and set UPDATE_GOLDEN=1"
-    );
-    for release in RELEASES {
-        let archive = path(&format!("{release}.tar.gz"));
-        if !archive.exists()
-            && release == env!("CARGO_PKG_VERSION")
-            && std::env::var_os("UPDATE_GOLDEN").is_some()
-        {
+    let version = env!("CARGO_PKG_VERSION");
+    let scratch = tempfile::tempdir()?;
+    let mut archives = Vec::from_iter(RELEASES.map(|release| (release, path(&format!("{release}.tar.gz")))));
+    if version.ends_with("-dev") {
+        archives.push((version, scratch.path().join("sample.tar.gz")));
+    } else {
+        ensure!(RELEASES.contains(&version), "add this version to RELEASES, and set UPDATE_GOLDEN=1");
+    }
+    let may_record = version.ends_with("-dev") || std::env::var_os("UPDATE_GOLDEN").is_some();
+    for (release, archive) in archives {
+        if release == version && may_record && !archive.exists() {
             record(&archive).await?;
         }
         start_from(&archive).await.with_context(|| format!("the data directory of {release}"))?;

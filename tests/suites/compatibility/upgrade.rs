@@ -3,12 +3,10 @@
 //! The second build is this source with `next-version.patch`. `ELASTICKV_BIN` can name an earlier release as the first.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use elastickv_tests::canaries::{self, CanarySearch};
 use elastickv_tests::runbooks::Runbooks;
 use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_tests::{process, test_slots, workspace};
@@ -31,7 +29,7 @@ async fn a_cluster_under_load_is_upgraded_rolled_back_and_upgraded_again() -> Re
     let upgrade = async {
         upgrade_and_roll_back(&trial, &account, &old, &next).await?;
         roll_out(&trial, &next).await?;
-        ensure!(trial.run(&format!("cluster finalize-upgrade {YES}"))?["cluster_version"] == 3);
+        ensure!(trial.run(&format!("cluster finalize-upgrade {YES}"))?["cluster_version"] == 2);
         for node in 0..trial.nodes.len() {
             wait::until("the new fields", TIMEOUT, async || {
                 account.sqs(node).send("probe", "after the upgrade").await?;
@@ -66,76 +64,6 @@ async fn control_a_build_that_ignores_the_cluster_version_cannot_be_rolled_back(
     let result = upgrade_and_roll_back(&trial, &account, &old, &next).await;
     ensure!(format!("{result:?}").contains("a newer release"), "{result:?}");
     Ok(())
-}
-
-/// `ELASTICKV_BIN` can name the release 0.1.0. By default, this build plays its part.
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "release: slow"]
-async fn an_upgrade_and_one_rewrite_encrypt_the_files_of_the_first_version() -> Result<()> {
-    let _slot = test_slots::acquire().await?;
-    let (new, scripts) = (workspace::testing_server()?, tempfile::tempdir()?);
-    let old = std::env::var_os("ELASTICKV_BIN")
-        .map_or_else(|| at_first_version(&new, scripts.path()), |old| Ok(old.into()))?;
-    let (trial, account) = start(&old).await?;
-    let name = [(); canaries::BYTES].map(|()| rand::random_range(b'a'..=b'z'));
-    trial.run(&format!("kv put {} value", String::from_utf8_lossy(&name)))?;
-    let theft_report = || anyhow::Ok(trial.run("encryption status")?["exposure"].to_string());
-    let crash = |node: usize| {
-        trial.nodes[node].kill()?;
-        trial.nodes[node].start()?;
-        trial.run("cluster wait --for healthy").map(drop)
-    };
-    let mut load = Load::start(&account, trial.nodes.len(), 50, 10).await?;
-    let upgrade = async {
-        for server in [&new, &old, &new] {
-            roll_out(&trial, server).await?;
-        }
-        ensure!(theft_report()?.contains("finalize-upgrade"), "{}", theft_report()?);
-        crash(0)?;
-        ensure!(trial.run(&format!("cluster finalize-upgrade {YES}"))?["cluster_version"] == 2);
-        crash(1)?;
-        ensure!(theft_report()?.contains("older files show the names"), "{}", theft_report()?);
-        ensure!(trial.operator.run_json("encryption rewrite --no-wait")?["error"]["name"] == "JobGoesOn");
-        crash(2)?;
-        trial
-            .wait_for("encryption status", |status| !status["data"]["files_encrypted_index"].is_null())
-            .await?;
-        ensure!(!theft_report()?.contains("ReadableNames"), "{}", theft_report()?);
-        (0..trial.nodes.len()).try_for_each(crash)
-    };
-    load.during(upgrade).await?;
-    let rings = load.stop().await?;
-    try_join_all(rings.iter().map(|ring| ring.check(&account))).await?;
-    println!(
-        "All {} acknowledged writes were read back.",
-        rings.iter().map(|ring| ring.writes.len()).sum::<usize>()
-    );
-    trial.finish_backups().await?;
-    let findings = trial.operator.run_json("doctor")?["data"]["findings"].to_string();
-    ensure!(!findings.contains("Damaged"), "{findings}");
-    for (number, node) in (1..).zip(&trial.nodes) {
-        node.kill()?;
-        let found = CanarySearch::of(&[name])?.without_keys(&trial.node_dir(number))?;
-        ensure!(found.canaries() == 0, "{found}");
-    }
-    trial.nodes[0].change(|config| config.binary = old);
-    let refusal = if std::env::var_os("ELASTICKV_BIN").is_some() {
-        "DataDirFormat"
-    } else {
-        "ClusterVersionUnsupported"
-    };
-    refused_start(&trial.nodes[0], EXIT_START_REFUSED, refusal).await?;
-    Ok(())
-}
-
-fn at_first_version(server: &Path, dir: &Path) -> Result<PathBuf> {
-    let script = dir.join("elastickv");
-    fs::write(
-        &script,
-        format!("#!/bin/sh\nexec '{}' \"$@\" --testing-cluster-versions=1-1\n", server.display()),
-    )?;
-    fs::set_permissions(&script, fs::Permissions::from_mode(0o700))?;
-    Ok(script)
 }
 
 /// The patch changes the version of the packages, so both builds can share one directory and their libraries.

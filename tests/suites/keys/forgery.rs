@@ -1,5 +1,5 @@
 //! A forger changes the rows of a stopped node. It has no key for values, but it can read and write the files. So these
-//! tests cover a cluster at version 1, and defects of our own. `forged_files` covers the encryption of files.
+//! tests cover a cluster whose files are not encrypted yet, and defects of our own. `forged_files` covers the encryption of files.
 
 use std::fs;
 use std::path::PathBuf;

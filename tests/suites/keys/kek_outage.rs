@@ -206,7 +206,7 @@ async fn three_nodes_continue_during_a_kek_outage() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "gate: slow"]
 async fn leaders_without_the_kek_hand_over_to_a_node_that_can_encrypt() -> Result<()> {
-    let cluster = ClusterConfig::on_tmpfs("away-leader").encrypted().at_first_version().start().await?;
+    let cluster = ClusterConfig::on_tmpfs("away-leader").encrypted().with_plain_files().start().await?;
     encrypt(&cluster).await?;
     // Only one node keeps its KEK. Choose the node that a leader considers last as its successor.
     let with_kek =
@@ -304,7 +304,7 @@ async fn a_cluster_that_starts_without_the_kek_waits_and_reports_it() -> Result<
 #[ignore = "gate: slow"]
 async fn a_node_is_not_ready_until_it_can_read_values_with_an_older_key() -> Result<()> {
     let cluster =
-        ClusterConfig::on_tmpfs("older-key").nodes(1).encrypted().at_first_version().start().await?;
+        ClusterConfig::on_tmpfs("older-key").nodes(1).encrypted().with_plain_files().start().await?;
     encrypt(&cluster).await?;
     put(&cluster, "kept", "value").await?;
     encryption(&cluster, "rotate-dek --purpose storage", 0).await?;

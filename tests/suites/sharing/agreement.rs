@@ -14,12 +14,16 @@ use super::SharedCluster;
 use super::identities::Kubernetes;
 use super::previews::{changes, prepare, state};
 
+const NEXT_BUILD: &str = "--testing-cluster-versions=1-2";
+
 const NEXT_CLUSTER: &str = "@ unencrypted cluster\n";
 
 /// The mistakes so far. The lines after a mistake still run, so that one run shows all of them.
 #[derive(Default)]
 struct Comparison {
     mistakes: Vec<String>,
+    /// For the control: this line is previewed in place of each case.
+    previewed_instead: Option<&'static str>,
 }
 
 /// Adds the confirmation, and the other options, in front of the program of `kv lock`.
@@ -54,7 +58,8 @@ impl Comparison {
         let state =
             || if expected.is_empty() || scale::is_full() { state(operator) } else { Ok(String::new()) };
         let before = state()?;
-        let preview = operator.run_json(&confirmed(line, cluster_name, "--dry-run"))?;
+        let previewed = self.previewed_instead.unwrap_or(line);
+        let preview = operator.run_json(&confirmed(previewed, cluster_name, "--dry-run"))?;
         let after = state()?;
         let real = operator.run_json(&confirmed(line, cluster_name, ""))?;
         println!("{line}\n  preview: {}\n  real run: {}", preview["error"], real["error"]);
@@ -96,9 +101,10 @@ impl Comparison {
             }
             ["@", "restart"] => {
                 for node in &nodes[..3] {
-                    // This upgrades the nodes that support only the first cluster version.
+                    // This stands for an upgrade to a build with a further cluster version.
                     node.change(|config| {
-                        config.arguments.retain(|flag| flag != "--testing-cluster-versions=1-1")
+                        config.arguments.retain(|flag| flag != NEXT_BUILD);
+                        config.arguments.push(NEXT_BUILD.into());
                     });
                     node.kill()?;
                     node.start()?;
@@ -148,7 +154,7 @@ async fn each_preview_has_the_outcome_of_its_real_run_and_no_effect() -> Result<
         .with_context(|| comparison.mistakes.join("\n"))?;
     drop((cluster, kubernetes));
 
-    let config = ClusterConfig::on_tmpfs("agreement-old").encrypted().with_redis().at_first_version();
+    let config = ClusterConfig::on_tmpfs("agreement-plain").encrypted().with_redis();
     let cluster = config.start().await?;
     let operator = Operator::of(&cluster)?;
     elastickv_tests::redis::Connection::open(redis.address).await?.run("SET colour blue").await?;
@@ -167,12 +173,11 @@ async fn each_preview_has_the_outcome_of_its_real_run_and_no_effect() -> Result<
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "release: slow"]
-async fn control_without_the_servers_a_preview_passes_what_is_then_refused() -> Result<()> {
+async fn control_a_preview_that_passes_what_is_then_refused_is_noticed() -> Result<()> {
     let _slot = test_slots::acquire().await?;
     let cluster = SharedCluster::start("agreement-control").await?;
     let backup = prepare(&cluster).await?;
-    cluster.restart_with("--testing-without=previews").await?;
-    let mut comparison = Comparison::default();
+    let mut comparison = Comparison { previewed_instead: Some("kv put key value"), ..Comparison::default() };
     for line in ["backup schedule file:///dev/null/backups".to_owned(), format!("backup delete {backup}")] {
         comparison.check(&cluster.trial.operator, "trial", &line)?;
     }

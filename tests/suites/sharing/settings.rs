@@ -120,7 +120,7 @@ fn default_key(service: &str) -> String {
 #[ignore = "gate: real processes"]
 async fn only_settings_with_an_effect_are_accepted_and_reported() -> Result<()> {
     let _slot = test_slots::acquire().await?;
-    // The control: without the rule, the node stores and reports false settings, as 0.1.0 does.
+    // The control: without the rule, the node stores and reports false settings.
     let cluster = start("settings", &[LENIENT]).await?;
     let node = &cluster.nodes()[0];
     ensure!(create_encrypted(node, "old", |_| OTHER_KEY.to_owned()).await? == RESOURCES);

@@ -137,8 +137,6 @@ pub struct UpgradeReport {
     pub cluster_version: u32,
     /// The cluster already had this version.
     pub unchanged: bool,
-    /// The cluster has encrypted its data, but not its files yet.
-    pub needs_rewrite: bool,
 }
 
 impl Report for UpgradeReport {
@@ -148,10 +146,6 @@ impl Report for UpgradeReport {
         let when = if self.unchanged { "already" } else { "now" };
         Table::new()
             .line(format!("{} {when} has cluster version {}", self.cluster_name, self.cluster_version))
-            .lines(
-                self.needs_rewrite
-                    .then_some("Next: elastickv-admin encryption rewrite   # encrypts the files"),
-            )
     }
 
     fn short(&self) -> String {

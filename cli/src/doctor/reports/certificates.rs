@@ -53,9 +53,7 @@ pub fn of_clients(answers: &[&v1::ListExpiriesResponse], now_ms: u64) -> Vec<Fin
 }
 
 fn of_node(node: &NodeDescription, now_ms: u64) -> Option<Finding> {
-    // Version 0.1.0 reports only the first expiry of the node and its client ports.
-    let at =
-        node.evidence.certificate_expiries.as_ref().map(|all| all.node_ms).or(node.certificate_ends_ms)?;
+    let at = node.evidence.certificate_expiries.as_ref()?.node_ms;
     expiring(&node.name, &format!("{}'s certificate", node.name), at, WARNING_PERIOD, now_ms)
 }
 

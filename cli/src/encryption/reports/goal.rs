@@ -34,8 +34,6 @@ pub struct GoalView {
     pub obstacle: Option<String>,
     /// The obstacle will probably stay until an operator acts.
     pub needs_operator: bool,
-    /// False before cluster version 2. A new leader then does not continue the goal.
-    pub replicated: bool,
 }
 
 #[derive(Clone, PartialEq, Debug, Serialize, JsonSchema)]
@@ -81,7 +79,6 @@ impl From<&v1::KeyGoal> for GoalView {
             },
             obstacle: non_empty(&goal.obstacle),
             needs_operator: goal.needs_operator,
-            replicated: goal.replicated,
         }
     }
 }

@@ -48,7 +48,7 @@ super::entries! {
     OtherBuild 1407 Refused {
         title: "the file was written by an incompatible build",
         state: "nothing was read or changed",
-        hint: "use the release that wrote the file, or a newer one",
+        hint: "use the build that wrote the file",
         story: "The file has a format version that this build does not know.",
     }
 }

@@ -11,7 +11,7 @@ use elastickv_proto::v1::change_issuer_request::{Change, Remove, Rotate};
 
 use self::args::{ChangedIssuerArgs, IssuerCommand, PatternArgs, SetIssuerArgs};
 use self::reports::{IssuerChangeReport, IssuerStep, IssuersReport, MappingView};
-use super::{require_second_version, warn_if_unprotected, warn_of_unconfirmed};
+use super::{warn_if_unprotected, warn_of_unconfirmed};
 use crate::client::{CallPlan, Session, rpc};
 use crate::error::{CliError, Code, ExitStatus};
 use crate::local_files;
@@ -81,7 +81,6 @@ async fn change(
 ) -> CommandResult<IssuerChangeReport> {
     let name = args.issuer.clone();
     let survey = find_leader(session, args.expect.expect_cluster.as_deref()).await?;
-    require_second_version(&survey, "an issuer")?;
     if session.is_dry_run() {
         session.describe_effects([effect(session, &name, &change).await?]);
     }

@@ -143,6 +143,10 @@ named_enum! {
     EraseDue "erase-due",
     /// The old form of the rows is erased from the store. It is about to be erased from the log.
     StoreErased "store-erased",
+    /// All founders know the id of their cluster, but its first entry does not exist yet.
+    FoundersInvited "founders-invited",
+    /// The first entry of the cluster is in the log of the founder that has created it.
+    ClusterCreated "cluster-created",
 }
 
 named_enum! {

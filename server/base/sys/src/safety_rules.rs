@@ -24,7 +24,7 @@ pub enum SafetyRule {
     RowRepair,
     /// After the rewrite of the cluster, a node accepts no plaintext row.
     NoPlaintextRows,
-    /// At cluster version 2, a node encrypts and authenticates its files.
+    /// A node with the storage envelope encrypts and authenticates its files.
     FileEncryption,
     /// The members refuse a node that has used unencrypted files after the cluster has encrypted all its files.
     NoOldFiles,
@@ -84,8 +84,6 @@ pub enum SafetyRule {
     Grants,
     /// A destructive call waits until its entry is in the journal.
     EntryBeforeEffect,
-    /// A server checks a preview. Without this, it answers like 0.1.0.
-    Previews,
     /// A settings file cannot take the login or the role `admin` from the user who applies it.
     OwnLogin,
     /// A settings file cannot bring back a secret that was replaced.

@@ -61,8 +61,6 @@ pub(crate) struct RaftMember {
     pub store_id: [u8; 16],
     pub is_voter: bool,
     pub answers: bool,
-    /// The log of the member is not current. Only 0.1.0 reads this field.
-    pub is_stalled: bool,
 }
 
 #[derive(Debug)]
@@ -122,9 +120,7 @@ fn leader_report(group: &GroupHandle, status: &GroupStatus) -> LeaderReport {
     };
     let describe = |(&id, member): (&FullNodeId, &Member)| {
         let (store_id, is_voter) = (*member.store_id.as_bytes(), status.membership.is_voter(id));
-        let is_stalled =
-            status.progress.iter().any(|progress| progress.id == id && !group.is_current(progress));
-        (id, RaftMember { store_id, is_voter, answers: answers(id), is_stalled })
+        (id, RaftMember { store_id, is_voter, answers: answers(id) })
     };
     LeaderReport {
         term: status.term,

@@ -4,7 +4,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_fsm::{ClusterVersion, KeyState};
+use elastickv_fsm::KeyState;
 use elastickv_sys::random::SharedRandom;
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::supervisor::Supervisor;
@@ -98,14 +98,13 @@ impl Store {
     /// A user with grants has its own write budget for new resources, so that it cannot use up that of others.
     pub fn payer(&self, permissions: &Permissions) -> Option<Payer> {
         let user = permissions.user().filter(|_| !SafetyRule::BudgetsByUser.is_disabled())?;
-        let has_budgets = self.quotas().are_in_use() && self.groups().has_version(ClusterVersion::SECOND);
-        has_budgets.then(|| Payer::named(user))
+        self.quotas().are_in_use().then(|| Payer::named(user))
     }
 
     /// What to store with a setting that delivers data later. `None` for a caller that is no user.
     pub fn author<'a>(&self, identity: &'a Identity) -> Option<&'a Author> {
         let Identity::User(user) = identity else { return None };
-        self.groups().has_version(ClusterVersion::SECOND).then_some(&user.author)
+        Some(&user.author)
     }
 
     pub fn names(&self) -> &NameSecret {

@@ -157,6 +157,11 @@ impl Backups {
         let repository = self.repository(target)?;
         let listed = repository.list().await?;
         repository.check_cluster(&listed, self.cluster_id()?)?;
+        // Such a backup is of another cluster too, although its header cannot be read.
+        let mut errors = listed.iter().filter_map(|listed| listed.description.as_ref().err());
+        if let Some(error) = errors.find(|error| error.kind == ErrorKind::BackupFormat) {
+            return Err(error.clone());
+        }
         let intact = listed.into_iter().filter_map(|Listed { description, .. }| description.ok());
         Ok((repository, intact.collect()))
     }

@@ -14,10 +14,9 @@ impl Backups {
         let lacks_key = |backup: &&KnownBackup| {
             let is_usable =
                 backup.kek.is_some() && backup.check.failure.is_none() && !backup.check.is_deleted;
-            is_usable && wanted.iter().any(|key| !backup.recovery_keys().contains(&key.name()))
+            is_usable && wanted.iter().any(|key| !backup.recovery_keys.contains(&key.name()))
         };
-        // Before cluster version 2, the state cannot show that a backup is done.
-        let lacking = state.backups.iter().filter(lacks_key).filter(|_| self.has_second_version());
+        let lacking = state.backups.iter().filter(lacks_key);
         for reference in Vec::from_iter(lacking.filter_map(KnownBackup::reference)) {
             let mut backup = self.open_complete(&reference).await?;
             backup.add_recovery_keys(&wanted).await?;
@@ -35,11 +34,7 @@ impl Backups {
     pub(crate) async fn forget_missing_recovery_keys(&self, found: &Description) -> Result<()> {
         self.save(|state| {
             if let Some(known) = state.backup_mut(&found.header.id) {
-                known
-                    .recovery_keys
-                    .iter_mut()
-                    .for_each(|keys| keys.retain(|key| found.recovery_keys.contains(key)));
-                known.recovery_keys.take_if(|keys| keys.is_empty());
+                known.recovery_keys.retain(|key| found.recovery_keys.contains(key));
             }
         })
         .await
@@ -50,7 +45,7 @@ impl Backups {
         let listed = state.backups.iter().find(|listed| listed.id == backup.known.id);
         listed
             .unwrap_or(&backup.known)
-            .recovery_keys()
+            .recovery_keys
             .iter()
             .any(|name| wanted.iter().all(|key| key.name() != *name))
     }

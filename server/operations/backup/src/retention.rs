@@ -216,7 +216,7 @@ impl Backups {
             || self.is_recovering()
         {
             "a restore or a recovery may need this backup"
-        } else if state.unfinished().iter().any(|backup| backup.id == id) && self.jobs.is_creating_backup() {
+        } else if state.unfinished.iter().any(|backup| backup.id == id) && self.jobs.is_creating_backup() {
             "`backup create` is running, and may be writing this backup"
         } else {
             return Ok(());
@@ -228,7 +228,7 @@ impl Backups {
     pub async fn delete(&self, id: &str, keeps_objects: bool) -> Result<()> {
         let marked = self.update(|state| {
             self.check_unused(state, id)?;
-            let unfinished = state.unfinished().iter().find(|backup| backup.id == id).cloned();
+            let unfinished = state.unfinished.iter().find(|backup| backup.id == id).cloned();
             if let Some(unfinished) = &unfinished {
                 state.begun_by_hand.retain(|begun| Some(*begun) != unfinished.header_checksum);
             }

@@ -45,7 +45,7 @@ impl Backups {
         let reachable = state
             .backups
             .iter()
-            .chain(state.unfinished())
+            .chain(&state.unfinished)
             .filter(|backup| backup.header_checksum.is_some())
             .map(|backup| &backup.target);
         for url in
@@ -57,7 +57,7 @@ impl Backups {
         }
         self.save(|state| {
             // No restore needs an unfinished backup, so it is no obstacle.
-            for backup in state.unfinished.iter_mut().flatten().filter(|it| result.proven.contains(&it.id)) {
+            for backup in state.unfinished.iter_mut().filter(|it| result.proven.contains(&it.id)) {
                 backup.kek = Some(label.clone());
             }
             for backup in state.backups.iter_mut().filter(|backup| is_old(backup) && !backup.check.is_deleted)

@@ -137,7 +137,7 @@ impl Backups {
         Ok(is_new)
     }
 
-    /// Records whether the cluster needs no backups, and returns whether that is a change. Requires cluster version 2.
+    /// Records whether the cluster needs no backups, and returns whether that is a change.
     pub async fn set_declined(&self, declines: bool) -> Result<bool> {
         let now = self.now();
         self.update(|state| {

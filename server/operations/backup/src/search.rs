@@ -80,7 +80,7 @@ impl Backups {
     pub async fn search(&self, wanted: &WantedRows<'_>) -> Result<Vec<BackupFinding>> {
         let state = self.state()?;
         let now = self.now();
-        let known = Vec::from_iter(state.backups.iter().chain(state.unfinished()));
+        let known = Vec::from_iter(state.backups.iter().chain(&state.unfinished));
         let is_reachable = |backup: &&&KnownBackup| backup.header_checksum.is_some();
         let mut findings = Vec::new();
         for backup in known.iter().filter(|backup| !is_reachable(backup) && backup.from <= wanted.removed_at)

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_fsm::{CatalogCommand, ClusterVersion, Command, CommandAnswer, record};
+use elastickv_fsm::{CatalogCommand, Command, CommandAnswer, record};
 use elastickv_kek::Kek;
 use elastickv_ranges::Balancer;
 use elastickv_repository::{Backup, BackupError, Location, RecoveryKey, Repository, Result};
@@ -95,10 +95,6 @@ impl Backups {
         self.store().groups().control().handle().worker(name)
     }
 
-    pub(crate) fn has_second_version(&self) -> bool {
-        self.store().groups().has_version(ClusterVersion::SECOND)
-    }
-
     pub(crate) fn now(&self) -> Timestamp {
         self.store().groups().control().clock().wall_time()
     }
@@ -147,19 +143,13 @@ impl Backups {
         let (index, before) = self.newest_state().await?;
         let mut before = before?;
         // The observation is saved only with another change. Until then, each call repeats it.
-        if self.has_second_version()
-            && !SafetyRule::ObservedRetention.is_disabled()
+        if !SafetyRule::ObservedRetention.is_disabled()
             && let Some(period) = self.store().groups().control().clock().observed_period()
         {
             before.observe(period);
         }
         let mut state = before.clone();
         let output = change(&mut state)?;
-        if self.has_second_version() {
-            state.fill_earlier_fields(self.now());
-        } else {
-            state.drop_fields_of_second_version();
-        }
         if state != before {
             self.propose_state(index, &state).await?;
         }

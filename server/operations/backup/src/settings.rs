@@ -25,9 +25,9 @@ pub struct ControlSettings {
 pub struct BackupSettings {
     /// The users, the issuers and the sharing rules.
     pub user_rows: RowMap,
-    /// `None` in a backup from before cluster version 2.
+    /// `None` if the cluster could not decode its own state when it wrote the backup.
     pub control: Option<ControlSettings>,
-    /// Backups of all versions have this.
+    /// Every backup has this.
     pub placement: Option<PlacementSettings>,
 }
 
@@ -46,10 +46,7 @@ impl Backups {
 
     /// A backup by hand must also work if the state cannot be decoded.
     pub(crate) fn settings_for_manifest(&self) -> Option<Bytes> {
-        self.control_settings()
-            .ok()
-            .filter(|_| self.has_second_version())
-            .map(|settings| record::encode(&settings))
+        self.control_settings().ok().map(|settings| record::encode(&settings))
     }
 
     /// Whether the last plan is this job, and would restore all data of another cluster.

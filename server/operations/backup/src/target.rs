@@ -23,9 +23,7 @@ pub(crate) struct BackupRef {
     pub id: String,
     pub header_checksum: [u8; 32],
     /// For a restore with a recovery key: the keys of backups in the target, wrapped by the KEK of this cluster.
-    /// Requires cluster version 2.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub recovered_keys: Option<Vec<WrappedBackupKey>>,
+    pub recovered_keys: Vec<WrappedBackupKey>,
 }
 
 impl BackupTarget {
@@ -44,12 +42,12 @@ impl BackupRef {
             target: target.clone(),
             id: description.header.id.clone(),
             header_checksum: description.header_checksum,
-            recovered_keys: None,
+            recovered_keys: Vec::new(),
         }
     }
 
     pub fn add_recovered_key_to(&self, description: &mut Description) {
-        if let Some(key) = self.recovered_keys.iter().flatten().find(|key| key.id == description.header.id) {
+        if let Some(key) = self.recovered_keys.iter().find(|key| key.id == description.header.id) {
             description.add_key(key.clone());
         }
     }

@@ -26,7 +26,7 @@ impl Backups {
         if state.is_retention_paused || SafetyRule::DeleteAbandonedBackups.is_disabled() {
             return Ok(());
         }
-        let abandoned = state.unfinished().iter().filter(is_abandoned).filter_map(KnownBackup::reference);
+        let abandoned = state.unfinished.iter().filter(is_abandoned).filter_map(KnownBackup::reference);
         for reference in Vec::from_iter(abandoned) {
             // A `backup create` that begins after this change does not continue the backup.
             self.save(|state| state.begun_by_hand.retain(|begun| *begun != reference.header_checksum))
@@ -37,7 +37,7 @@ impl Backups {
             if let Err(error) = self.delete_unless_complete(&reference).await {
                 let failure = FailedCheck { at: now, error: self.here(error) };
                 self.save(|state| {
-                    let mut all = state.unfinished.iter_mut().flatten();
+                    let mut all = state.unfinished.iter_mut();
                     if let Some(backup) = all.find(|backup| backup.id == reference.id) {
                         backup.check.failure = Some(failure);
                     }

@@ -79,9 +79,8 @@ pub struct MemberSecrets {
     pub keks: Vec<KekCustody>,
     pub accepts_kek_beside_data: bool,
     pub credentials: Vec<MemberCredential>,
-    /// Sorted, and `None` instead of an empty list. Requires cluster version 2.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub recovery_keys: Option<Vec<String>>,
+    /// Sorted.
+    pub recovery_keys: Vec<String>,
 }
 
 /// When the secrets in the rows were created.
@@ -188,13 +187,8 @@ fn plaintext(control: &ControlState) -> Option<ExposureCause> {
 /// While values are readable, that is the cause to report.
 fn readable_names(control: &ControlState) -> Option<ExposureCause> {
     control.rewritten().filter(|_| control.files_encrypted.is_none())?;
-    let (files, remedy) = if control.encrypts_files() {
-        ("older files", "{cli} encryption rewrite")
-    } else {
-        ("the files", "{cli} cluster finalize-upgrade   # then: encryption rewrite")
-    };
-    let message = format!("{files} show the names of keys and objects, and can be forged");
-    Some(Theft::Disk.reveals(Revealed::NoValues, "ReadableNames", message).advise(remedy))
+    let message = "older files show the names of keys and objects, and can be forged".to_owned();
+    Some(Theft::Disk.reveals(Revealed::NoValues, "ReadableNames", message).advise("{cli} encryption rewrite"))
 }
 
 fn wraps_deks(control: &ControlState, kek: &KekLabel) -> bool {
@@ -354,7 +348,7 @@ impl ExposureEvidence<'_> {
 
     fn recovery_keys(&self) -> Vec<ExposureCause> {
         let answers = || self.members.iter().flat_map(|(_, secrets)| secrets);
-        let named = BTreeSet::from_iter(answers().flat_map(|secrets| secrets.recovery_keys.iter().flatten()));
+        let named = BTreeSet::from_iter(answers().flat_map(|secrets| &secrets.recovery_keys));
         let backups = || self.backups.iter().flatten();
         let mut causes = Vec::new();
         for key in
@@ -373,8 +367,7 @@ impl ExposureEvidence<'_> {
                 causes.push(cause.advise("if it has leaked: {cli} backup delete ID"));
             }
         }
-        let lacks_key =
-            |secrets: &MemberSecrets| secrets.recovery_keys.as_ref().map_or(0, Vec::len) < named.len();
+        let lacks_key = |secrets: &MemberSecrets| secrets.recovery_keys.len() < named.len();
         if let Some(members) = self.members_with(lacks_key) {
             let message = format!("{members}: a recovery key is missing, so new backups may lack it");
             let cause = Theft::Backup.reveals(Revealed::NoValues, "RecoveryKeysDiffer", message);

@@ -60,6 +60,7 @@ impl DataDir {
         if owner != user {
             return Err(DataDirError::OtherUser { dir: dir.to_owned(), owner, user });
         }
+        elastickv_datadir::check_format(&*files, dir)?;
         let lock = elastickv_datadir::lock(&*files, dir)?;
         let identity = elastickv_datadir::read_identity(&*files, dir)?.ok_or_else(not_a_data_dir)?;
         let (cluster, _) =

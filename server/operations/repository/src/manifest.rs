@@ -27,8 +27,7 @@ pub struct Manifest {
     pub digest: Option<Digest>,
     pub placement: Option<Placement>,
     pub clock_leads: Vec<ClockLead>,
-    /// The settings of the cluster that are not rows, as an encoded record. Requires cluster version 2.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// The settings of the cluster that are not rows, as an encoded record.
     pub settings: Option<Bytes>,
 }
 

@@ -225,8 +225,11 @@ impl Repository {
         if let Ok(FormatField { format }) = serde_json::from_slice(json)
             && format != FORMAT
         {
-            let text = format!("{} has format {format}, but this build supports {FORMAT}", self.shown(name));
-            return Err(ErrorKind::BackupFormat.with(text));
+            let writer = if format < FORMAT { "0.1.0 or another earlier build" } else { "a later build" };
+            return Err(ErrorKind::BackupFormat.with(format!(
+                "{} was written by {writer}: it has format {format}, but this build reads only format {FORMAT}",
+                self.shown(name)
+            )));
         }
         Ok(Some((serde_json::from_slice(json).map_err(|_| self.altered(name))?, checksum)))
     }

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use bytes::{Buf, Bytes};
+use elastickv_fsm::ClusterVersion;
 use elastickv_log::LogEntry;
 use elastickv_types::{FullNodeId, NodeName, StoreId};
 use openraft::EntryPayload;
@@ -45,6 +46,8 @@ mod wire {
         pub address: String,
         #[prost(bytes = "vec", tag = "3")]
         pub store_id: Vec<u8>,
+        #[prost(uint32, optional, tag = "4")]
+        pub founding_version: Option<u32>,
     }
 }
 
@@ -85,6 +88,7 @@ pub fn encode_membership(membership: &Membership) -> Bytes {
         name: member.name.to_string(),
         address: member.address.to_string(),
         store_id: member.store_id.as_bytes().to_vec(),
+        founding_version: member.founding_version.map(|version| version.0),
     };
     let wire = wire::Membership {
         voters: membership.voters.iter().map(voter_set).collect(),
@@ -112,7 +116,8 @@ pub fn decode_membership(mut body: Bytes) -> io::Result<Membership> {
             .address
             .parse()
             .map_err(|error| invalid(format!("contains an invalid address: {error}")))?;
-        members.insert(name.full_id(), Member { name, address, store_id });
+        let founding_version = member.founding_version.map(ClusterVersion);
+        members.insert(name.full_id(), Member { name, address, store_id, founding_version });
     }
     let set = |set: wire::VoterSet| -> io::Result<BTreeSet<FullNodeId>> {
         let id = |raw| FullNodeId::from_u64(raw).filter(|id| members.contains_key(id));
@@ -132,6 +137,7 @@ mod tests {
             name: name.parse().unwrap(),
             address: format!("127.0.0.1:{port}").parse().unwrap(),
             store_id: StoreId::from_bytes([7; 16]),
+            founding_version: None,
         };
         let members: BTreeMap<_, _> =
             [member("n1", 1), member("n2", 2)].into_iter().map(|member| (member.id(), member)).collect();

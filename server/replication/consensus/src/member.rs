@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use elastickv_fsm::ClusterVersion;
 use elastickv_types::{FullNodeId, NodeName, PeerAddress, StoreId};
 
 /// The Raft library's id of a member, equal to its [`FullNodeId`].
@@ -12,9 +13,16 @@ pub struct Member {
     pub name: NodeName,
     pub address: PeerAddress,
     pub store_id: StoreId,
+    /// Only a founder has this: the version at which it has created the cluster. The first entry of a log is always a
+    /// membership, so the version is part of that entry (ADR 74).
+    pub founding_version: Option<ClusterVersion>,
 }
 
 impl Member {
+    pub fn new(name: NodeName, address: PeerAddress, store_id: StoreId) -> Self {
+        Self { name, address, store_id, founding_version: None }
+    }
+
     pub fn id(&self) -> FullNodeId {
         self.name.full_id()
     }

@@ -18,7 +18,7 @@ pub fn log_id(term: u64, index: u64) -> LogId {
 
 pub fn member(name: &str) -> Member {
     let store_id = StoreId::from_bytes([1; 16]);
-    Member { name: name.parse().unwrap(), address: "127.0.0.1:1".parse().unwrap(), store_id }
+    Member::new(name.parse().unwrap(), "127.0.0.1:1".parse().unwrap(), store_id)
 }
 
 pub fn node_keys(keystore: Arc<Keystore>, node: &str) -> NodeKeys {

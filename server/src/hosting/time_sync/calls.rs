@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_fsm::ClusterVersion;
 use elastickv_store::{Call, Procedure, StoreError};
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_types::FullNodeId;
@@ -41,25 +40,6 @@ impl Procedure for ReadClock {
     }
 }
 
-/// The call of cluster version 1. Returns the proposed time in Unix milliseconds.
-pub(super) struct ReadSystemClock(pub Arc<TimeSync>);
-
-impl Procedure for ReadSystemClock {
-    const NAME: &'static str = "clock.system";
-    type Request = ();
-    type Response = u64;
-
-    async fn execute(&self, _: Call<'_>, (): &()) -> Result<u64, StoreError> {
-        let time = &self.0;
-        if time.limits_steps() {
-            // The caller is a new member that has not learned the version yet.
-            return time.own_reading().running.map(|own| own.proposed_ms).ok_or(StoreError::Lagging);
-        }
-        // If the only voter's clock jumps, no other clock can confirm the jump. So it is ignored until a restart.
-        Ok(if time.voters().len() == 1 { time.wall_ms() } else { time.system_clock.unix_ms() })
-    }
-}
-
 /// Lets a member follow a step of this many milliseconds, and makes it measure the time at once.
 pub(super) struct AcceptStep(pub Arc<TimeSync>);
 
@@ -75,10 +55,6 @@ impl Procedure for AcceptStep {
 }
 
 impl TimeSync {
-    pub(super) fn limits_steps(&self) -> bool {
-        self.store.groups().has_version(ClusterVersion::SECOND)
-    }
-
     fn own_reading(&self) -> ClockReading {
         // The lock keeps a correction from falling between the readings.
         let state = self.state.lock();
@@ -106,11 +82,6 @@ impl TimeSync {
             let min_ms = unix_ms.checked_signed_diff(self.wall_ms() + 1)?;
             Some(Offset { min_ms, max_ms: unix_ms.saturating_add(1).checked_signed_diff(sent_ms)? })
         };
-        if !self.limits_steps() {
-            let unix_ms = self.store.call_member(&ReadSystemClock(self.clone()), voter, &(), timeout).await;
-            let system = offset(unix_ms.ok()?)?;
-            return Some(VoterClock { system, proposal: Some(system), running: None });
-        }
         let reading = self.store.call_member(&ReadClock(self.clone()), voter, &(), timeout).await.ok()?;
         let system = offset(reading.system_ms)?;
         let Some(clock) = reading.running else {

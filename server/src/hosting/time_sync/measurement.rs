@@ -54,7 +54,7 @@ pub(super) struct VoterClock {
     pub system: Offset,
     /// The time that the voter wants the cluster to have. `None` while it is starting.
     pub proposal: Option<Offset>,
-    /// `None` while the voter is starting, and before cluster version 2.
+    /// `None` while the voter is starting.
     pub running: Option<RunningTime>,
 }
 

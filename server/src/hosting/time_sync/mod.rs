@@ -28,7 +28,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 use crate::hosting::{Hosting, LeadershipObstacle};
-use calls::{AcceptStep, ReadClock, ReadSystemClock};
+use calls::{AcceptStep, ReadClock};
 use measurement::{MAX_SKEW_MS, Measurement, Offset};
 use step_limit::{StepLimit, is_same_step};
 
@@ -90,7 +90,6 @@ impl TimeSync {
 
     pub(super) fn start(self: &Arc<Self>, hosting: &Arc<Hosting>) {
         self.store.register(Arc::new(ReadClock(self.clone())));
-        self.store.register(Arc::new(ReadSystemClock(self.clone())));
         self.store.register(Arc::new(AcceptStep(self.clone())));
         if !SafetyRule::MajorityClock.is_disabled() {
             self.store.supervisor().start("time", self.clone().run(hosting.clone()));
@@ -191,8 +190,7 @@ impl TimeSync {
             let is_late = began.elapsed() >= STARTUP_LIMIT;
             let mut measurement = self.measure().await;
             let has_running_voter = measurement.running_time().is_some();
-            let may_miss_running_voter = self.limits_steps()
-                && !measurement.is_complete()
+            let may_miss_running_voter = !measurement.is_complete()
                 && (measurement.system_clocks().is_none()
                     || waiting_since.get_or_insert_with(Instant::now).elapsed() < SILENT_VOTER_WAIT);
             let max_width_ms = millis(STARTUP_ANSWER_TIME) as i64;

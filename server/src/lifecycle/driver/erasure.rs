@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use elastickv_backup::{BackupFinding, BackupState, ContainerKind, WantedRows};
 use elastickv_fsm::{
-    ClusterVersion, ControlState, Deletion, Erasure, ErasureStage, KeyGoal, MAX_ERASURES, Purge, UnixMillis,
-    UpkeepChange,
+    ControlState, Deletion, Erasure, ErasureStage, KeyGoal, MAX_ERASURES, Purge, UnixMillis, UpkeepChange,
 };
 use elastickv_lifecycle::Obstacle;
 use elastickv_sys::safety_rules::SafetyRule;
@@ -87,9 +86,6 @@ impl KeyDriver {
     pub(crate) async fn plan_erasure(&self, resource: &str) -> Result<ErasurePlan, ErrorResponse> {
         let resource = parse(resource)?;
         let control = self.node.control_state();
-        if control.cluster_version < ClusterVersion::SECOND {
-            return Err(refusal("an erasure needs cluster version 2; run `cluster finalize-upgrade`"));
-        }
         if !control.is_encryption_complete() {
             return Err(refusal("an erasure needs a fully encrypted cluster; run `encryption enable`"));
         }

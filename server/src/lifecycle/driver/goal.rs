@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use elastickv_backup::RewrappedBackups;
-use elastickv_fsm::{ClusterVersion, ControlState, ErasureStage, GoalPhase, JobPhase, KekGoal, KeyGoal};
+use elastickv_fsm::{ControlState, ErasureStage, GoalPhase, JobPhase, KekGoal, KeyGoal};
 use elastickv_lifecycle::{ClusterView, Gate, KeyWork, Obstacle, WaitReason, rewrapped_at};
 use elastickv_types::{LogIndex, OperationId};
 
@@ -111,10 +111,6 @@ impl KeyDriver {
     async fn take_step(&self, goal: &KeyGoal, progress: &mut GoalProgress) -> Result<(), Obstacle> {
         let view = self.cluster_view().await?;
         let control = &view.control;
-        if !self.is_goal_replicated() && control.cluster_version >= ClusterVersion::SECOND {
-            // The new version may need another rewrite, which encrypts the files.
-            return Ok(self.update_goal(goal, KeyGoal { requested: view.applied, ..goal.clone() }).await?);
-        }
         if let Some(kek) = goal.kek {
             if has_other_kek(control, kek) {
                 self.enter(GoalStep::WrappingDeks, progress);

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use elastickv_backup::{BackupState, RewrappedBackups};
-use elastickv_fsm::{KekGoal, KekLeak, KeyState, SecretFingerprints, UnixMillis, UpkeepChange};
+use elastickv_fsm::{KekGoal, KekLeak, SecretFingerprints, UnixMillis, UpkeepChange};
 use elastickv_lifecycle::exposure::keks_beside_data;
 use elastickv_lifecycle::{ClusterView, KekStanding, Keks, Obstacle, rewrapped_at};
 use elastickv_sys::safety_rules::SafetyRule;
-use elastickv_types::{ErrorReason, KekLabel, Purpose};
+use elastickv_types::{ErrorReason, KekLabel};
 use tonic::Code;
 
 use super::KeyDriver;
@@ -17,11 +17,8 @@ use crate::lifecycle::save_upkeep;
 
 #[derive(Debug)]
 pub(crate) struct LeakProgress {
-    /// The purposes whose active DEK is from before the leak.
-    pub to_rotate: Vec<Purpose>,
     /// No DEK from before the leak is left, and the schedule has a new backup.
     pub is_contained: bool,
-    pub has_schedule: bool,
     pub backup_problem: Option<String>,
 }
 
@@ -101,13 +98,7 @@ impl KeyDriver {
             }
             save_upkeep(&self.node, UpkeepChange::Leak(leak)).await?;
         }
-        let active = leaked.iter().filter(|row| row.state == KeyState::Active);
-        Ok(LeakProgress {
-            to_rotate: active.map(|row| row.purpose).collect(),
-            is_contained,
-            has_schedule: backups.schedule.is_some(),
-            backup_problem: backups.problems().next().map(ToString::to_string),
-        })
+        Ok(LeakProgress { is_contained, backup_problem: backups.problems().next().map(ToString::to_string) })
     }
 
     async fn end_sessions(&self) -> Result<(), ErrorResponse> {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use elastickv_backup::Backups;
-use elastickv_fsm::{GoalPhase, JobPhase, KeyGoal};
+use elastickv_fsm::{GoalPhase, JobPhase};
 use elastickv_lifecycle::{ClusterView, Obstacle, Operations, policy};
 use elastickv_store::{CallEffect, CallRecord, CallerRank, OpenEntry};
 use elastickv_sys::backoff::Backoff;
@@ -43,8 +43,6 @@ pub struct KeyDriver {
     protocols: Option<DataService>,
     /// Held while a goal, a leak or the policy is read and changed.
     pub changing: tokio::sync::Mutex<()>,
-    /// Before cluster version 2, the goal is here instead of in the replicated state.
-    unreplicated_goal: Mutex<Option<KeyGoal>>,
     progress: Mutex<Option<GoalProgress>>,
     /// What the key policy has last waited for on this node.
     pub policy_obstacle: Mutex<Option<String>>,
@@ -81,7 +79,6 @@ impl KeyDriver {
             backups: backups.clone(),
             protocols,
             changing: tokio::sync::Mutex::default(),
-            unreplicated_goal: Mutex::default(),
             progress: Mutex::default(),
             policy_obstacle: Mutex::default(),
             policy_entry: Mutex::default(),
@@ -97,7 +94,6 @@ impl KeyDriver {
     async fn run(self: Arc<Self>) {
         // Another leader may cancel the goal, or begin a new one.
         let _forget = scopeguard::guard((), |()| {
-            self.unreplicated_goal.lock().take();
             self.progress.lock().take();
             self.policy_entry.lock().take();
         });

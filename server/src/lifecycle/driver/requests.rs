@@ -1,11 +1,11 @@
 //! Records the requests of operators as one goal.
 
 use elastickv_fsm::{
-    ActorName, ClusterVersion, CommandOrigin, Erasure, GoalPhase, JobChange, JobPhase, KekGoal, KeyGoal,
-    ReasonText, UpkeepChange,
+    ActorName, CommandOrigin, Erasure, GoalPhase, JobChange, JobPhase, KekGoal, KeyGoal, ReasonText,
+    UpkeepChange,
 };
 use elastickv_lifecycle::ClusterView;
-use elastickv_types::{ByteRate, ErrorReason, LogIndex};
+use elastickv_types::{ByteRate, ErrorReason};
 
 use super::{GoalProgress, KeyDriver};
 use crate::error_response::ErrorResponse;
@@ -28,18 +28,12 @@ pub(crate) struct GoalRequest {
     pub origin: CommandOrigin,
     pub wish: Wish,
     pub rate: Option<ByteRate>,
-    /// The start of an earlier goal that this request continues.
-    pub begun: Option<LogIndex>,
 }
 
 impl KeyDriver {
     /// The current or the last goal.
     pub(crate) fn goal(&self) -> Option<KeyGoal> {
-        self.unreplicated_goal.lock().clone().or_else(|| self.node.control_state().goals.goal.clone())
-    }
-
-    pub(crate) fn is_goal_replicated(&self) -> bool {
-        self.unreplicated_goal.lock().is_none()
+        self.node.control_state().goals.goal.clone()
     }
 
     /// What the leader has last done for the latest request.
@@ -79,11 +73,10 @@ impl KeyDriver {
     async fn plan_goal(
         &self,
         view: &ClusterView,
-        GoalRequest { origin, wish, rate, begun }: GoalRequest,
+        GoalRequest { origin, wish, rate }: GoalRequest,
     ) -> Result<(KeyGoal, Option<Erasure>), ErrorResponse> {
         let unfinished = self.goal().filter(|goal| !goal.phase.is_over());
         let mut erasure = None;
-        let begun = begun.map_or(view.applied, |earlier| earlier.min(view.applied));
         let mut goal = KeyGoal {
             origin,
             // An earlier start would adopt the erasures of a cancelled goal.
@@ -103,7 +96,7 @@ impl KeyDriver {
                     "the cluster has no keys",
                 ));
             }
-            Wish::ReplaceDeks => goal.replaces_deks_until = goal.replaces_deks_until.or(Some(begun)),
+            Wish::ReplaceDeks => goal.replaces_deks_until = goal.replaces_deks_until.or(Some(view.applied)),
             Wish::ReplaceKek { is_leaked } => goal.kek = Some(self.kek_goal(goal.kek, is_leaked).await?),
             Wish::Erase(resource) => erasure = Some(self.new_erasure(&view.control, &goal, resource).await?),
         }
@@ -176,11 +169,6 @@ impl KeyDriver {
     }
 
     async fn save_goal(&self, goal: KeyGoal) -> Result<(), ErrorResponse> {
-        let is_replicated = self.node.store.groups().has_version(ClusterVersion::SECOND);
-        if is_replicated {
-            save_upkeep(&self.node, UpkeepChange::Goal(Box::new(goal.clone()))).await?;
-        }
-        *self.unreplicated_goal.lock() = (!is_replicated).then_some(goal);
-        Ok(())
+        save_upkeep(&self.node, UpkeepChange::Goal(Box::new(goal))).await
     }
 }

@@ -122,7 +122,7 @@ impl RaftAdminService {
         }
         let versions = crate::build::versions_of(&found.build.unwrap_or_default());
         check_version(&name, versions, self.node.control_group().applied().state.cluster_version())?;
-        Ok((Member { name, address, store_id }, versions))
+        Ok((Member::new(name, address, store_id), versions))
     }
 
     /// If the cluster has DEKs, this method checks that the node supports encryption, and registers the node as a
@@ -253,6 +253,7 @@ mod tests {
             name: "n4".parse().unwrap(),
             address: "127.0.0.1:50054".parse().unwrap(),
             store_id: StoreId::from_bytes([1; 16]),
+            founding_version: None,
         };
         let refusal_for = |error: PeerError| {
             let refusal = invitation_error(&member, &error);

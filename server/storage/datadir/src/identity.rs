@@ -1,16 +1,13 @@
 //! `identity.json`: the node and the cluster that a data directory belongs to.
 //!
 //! ```json
-//! { "format": 5, "node_name": "n1", "store_id": "…", "cluster_id": "…", "cluster_name": "demo",
+//! { "format": 7, "node_name": "n1", "store_id": "…", "cluster_id": "…", "cluster_name": "demo",
 //!   "crc32c": "…" }
 //! ```
 //!
 //! The store id is created with the directory. The cluster id and name are added once, when the node creates or joins a
 //! cluster. If the node joins an encrypted cluster, `begins_with` contains one log index per group. The first snapshot
 //! that the node receives must reach that index.
-//!
-//! During a restore from a backup, the file is called `identity.json.restoring`. It is renamed after
-//! everything else is complete, so an interrupted restore never looks like a valid node.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -22,9 +19,7 @@ use elastickv_types::{ClusterId, ClusterName, NodeName, StoreId};
 
 const FILE: &str = "identity.json";
 /// The format of the whole data directory. Within one format, the cluster version decides what a build may write.
-const FORMAT: u32 = 5;
-/// A build that cannot decrypt files must refuse the directory. Otherwise it would take them for damaged.
-const ENCRYPTED_FORMAT: u32 = 6;
+const FORMAT: u32 = 7;
 const MAX_BYTES: u64 = 64 << 10;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -76,7 +71,11 @@ pub enum IdentityError {
     Io { path: PathBuf, error: io::Error },
     #[error("{} {reason}", path.display())]
     Damaged { path: PathBuf, reason: String },
-    #[error("the data directory {} has format {found}, but this build supports only the formats {FORMAT} and {ENCRYPTED_FORMAT}", dir.display())]
+    #[error(
+        "the data directory {} was written by {}: it has format {found}, but this build reads only format {FORMAT}",
+        dir.display(),
+        if *found < FORMAT { "0.1.0 or another earlier build" } else { "a later build" }
+    )]
     Format { dir: PathBuf, found: u32 },
 }
 
@@ -94,6 +93,7 @@ struct IdentityFile {
     cluster_secret: Option<ClusterSecret>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty", default)]
     begins_with: BTreeMap<u64, u64>,
+    has_encrypted_files: bool,
     /// Checksum of the fields above, as JSON without whitespace. Without the checksum, a changed character in an id
     /// would not be noticed.
     crc32c: String,
@@ -117,6 +117,14 @@ pub fn read_identity(files: &dyn Files, dir: &Path) -> Result<Option<Identity>, 
     })
 }
 
+/// Fails only for the directory of another build. That directory must stay as it is, so call this before any change.
+pub fn check_format(files: &dyn Files, dir: &Path) -> Result<(), IdentityError> {
+    match read_identity(files, dir) {
+        Err(error @ IdentityError::Format { .. }) => Err(error),
+        _ => Ok(()),
+    }
+}
+
 /// Writes the identity durably.
 pub fn write_identity(files: &dyn Files, dir: &Path, identity: &Identity) -> Result<(), IdentityError> {
     let path = identity_path(dir);
@@ -129,7 +137,7 @@ fn parse(path: &Path, bytes: &[u8]) -> Result<Identity, IdentityError> {
     let invalid = |error| damaged(format!("is invalid: {error}"));
     // Another format may have other fields, so the number is read first.
     let FormatField { format } = serde_json::from_slice(bytes).map_err(invalid)?;
-    if !matches!(format, FORMAT | ENCRYPTED_FORMAT) {
+    if format != FORMAT {
         return Err(IdentityError::Format { dir: path.parent().unwrap_or(path).to_owned(), found: format });
     }
     let record: IdentityFile = serde_json::from_slice(bytes).map_err(invalid)?;
@@ -149,20 +157,21 @@ fn parse(path: &Path, bytes: &[u8]) -> Result<Identity, IdentityError> {
         cluster,
         cluster_secret: record.cluster_secret,
         begins_with,
-        has_encrypted_files: format == ENCRYPTED_FORMAT,
+        has_encrypted_files: record.has_encrypted_files,
     })
 }
 
 fn text(identity: &Identity) -> serde_json::Result<Vec<u8>> {
     let (cluster_id, cluster_name) = identity.cluster.clone().unzip();
     let mut record = IdentityFile {
-        format: if identity.has_encrypted_files { ENCRYPTED_FORMAT } else { FORMAT },
+        format: FORMAT,
         node_name: identity.node.clone(),
         store_id: identity.store,
         cluster_id,
         cluster_name,
         cluster_secret: identity.cluster_secret.clone(),
         begins_with: identity.begins_with.clone(),
+        has_encrypted_files: identity.has_encrypted_files,
         crc32c: String::new(),
     };
     record.crc32c = record.checksum()?;

@@ -10,7 +10,9 @@ mod lock;
 mod store_mark;
 
 pub use encrypted::{EncryptedFiles, WrappedFileKeys, manifest_keys};
-pub use identity::{ClusterSecret, Identity, IdentityError, identity_path, read_identity, write_identity};
+pub use identity::{
+    ClusterSecret, Identity, IdentityError, check_format, identity_path, read_identity, write_identity,
+};
 pub use layout::{
     GROUPS_DIR, group_dir, has_groups, log_dir, log_load_mark_path, replica_load_mark_path, state_dir,
 };

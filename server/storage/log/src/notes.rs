@@ -12,7 +12,6 @@ use crate::format::fields::FixedFieldReader;
 use crate::format::header::{check_preamble, with_preamble};
 use crate::segment::remove_if_exists;
 
-/// 0.1.0 takes this name for an invalid segment, so it refuses a log that has lost records.
 pub(crate) const LOST_FILE: &str = "lost.log";
 const LOST_MAGIC: &[u8; 8] = b"ekv-lost";
 const LOST_BYTES: usize = 56;

@@ -7,8 +7,8 @@ use elastickv_sys::file_encryption::RecordCipher;
 use elastickv_sys::latency::{Stopwatch, WriteStage};
 
 use crate::LogError;
-use crate::format::frame::{TRAILER_BYTES, padding};
-use crate::format::{FRAME_BYTES, Frame, HEADER_BYTES, LogRecord, record_bytes};
+use crate::format::frame::padding;
+use crate::format::{FRAME_BYTES, Frame, HEADER_BYTES, LogRecord};
 use crate::segment::Segment;
 
 /// Payloads of at least this size are written directly, without a copy into the buffer.
@@ -94,11 +94,8 @@ impl SegmentWriter {
             body_bytes: content_bytes,
             body_checksum: 0,
         };
-        // In a segment of 0.1.0, the space for the closing record may lack room for a trailer.
-        let has_room =
-            u64::from(at) + record_bytes((content_bytes + TRAILER_BYTES).into()) <= self.segment.size.into();
         let segment = self.segment.clone();
-        match segment.active_cipher().filter(|_| has_room) {
+        match segment.active_cipher() {
             Some(cipher) => self.put_encrypted(cipher, &mut frame, &head, payload),
             None => self.put_plaintext(frame, &head, payload)?,
         }

@@ -217,19 +217,9 @@ async fn damaged_file(operator: &mut Operator, cluster: &Cluster) -> Result<()> 
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "release: slow"]
-async fn backups_can_be_declined_only_with_the_second_cluster_version() -> Result<()> {
-    let cluster = ClusterConfig::on_tmpfs("declined").nodes(1).with_tls().at_first_version().start().await?;
+async fn backups_can_be_declined() -> Result<()> {
+    let cluster = ClusterConfig::on_tmpfs("declined").nodes(1).with_tls().start().await?;
     let mut operator = Operator::of(&cluster)?;
-    let request =
-        elastickv_proto::v1::ScheduleBackupsRequest { schedule: None, not_needed: true, needed: false };
-    ensure!(cluster.nodes()[0].client().backup().schedule_backups(request).await.is_err());
-    cluster.terminate(NodeIndex(0)).await?;
-    cluster.nodes()[0].process.change(|config| {
-        config.arguments.retain(|argument| !argument.to_string_lossy().contains("cluster-versions"));
-    });
-    cluster.start_all()?;
-    cluster.settle(TIMEOUT).await?;
-    operator.advice("EK-1231").printed_by("backup schedule --off --not-needed --dry-run").resolves();
     operator.advice("EK-2221").printed_by("doctor").choosing("--not-needed").resolves();
 
     // A schedule withdraws the decision.

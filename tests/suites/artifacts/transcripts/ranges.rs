@@ -60,7 +60,7 @@ async fn unfinished_upgrade(operator: &mut Operator, cluster: &Cluster) -> Resul
     cluster
         .node(THIRD)
         .process
-        .change(|config| config.arguments.push("--testing-cluster-versions=1-3".into()));
+        .change(|config| config.arguments.push("--testing-cluster-versions=1-2".into()));
     cluster.start(THIRD)?;
     cluster.settle(TIMEOUT).await?;
     operator.expect_error("EK-1231", &format!("cluster finalize-upgrade {YES}"), 3)?;

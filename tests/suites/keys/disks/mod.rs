@@ -342,8 +342,11 @@ async fn an_old_lost_or_foreign_sidecar_is_rejected() -> Result<()> {
 async fn without_encrypted_files_their_content_shows_that_a_sidecar_is_missing() -> Result<()> {
     let evidence =
         ["the store shows", "the log contains entries of a cluster with keys", "the last snapshot shows"];
-    check_sidecar_refusals(start(ClusterConfig::on_tmpfs("sidecar-v1").at_first_version()).await?, evidence)
-        .await
+    check_sidecar_refusals(
+        start(ClusterConfig::on_tmpfs("sidecar-plain").with_plain_files()).await?,
+        evidence,
+    )
+    .await
 }
 
 async fn check_sidecar_refusals(cluster: Cluster, [in_store, in_log, in_snapshot]: [&str; 3]) -> Result<()> {

@@ -55,6 +55,7 @@ const NOT_EXECUTED: Occurrence = Occurrence::Never("only the leader executes ope
 const NOT_LEADING: Occurrence = Occurrence::Never("a node that starts is not the leader");
 const NO_SNAPSHOT: Occurrence = Occurrence::Never("a leader receives no snapshots");
 const WRONG_FORM: Occurrence = Occurrence::Never("only leader changes cause entries in the wrong form");
+const ONLY_FOUNDING: Occurrence = Occurrence::Never("the founding of a cluster has its own test");
 const ONLY_REWRITES: Occurrence =
     Occurrence::Never("only rewrites pass this failpoint; they have their own test");
 
@@ -127,6 +128,8 @@ pub const TABLE: &[FailpointRow] = &[
     on_snapshot_install(Failpoint::SnapshotDurable),
     FailpointRow { point: Failpoint::EraseDue, leader: ONLY_REWRITES, follower: ONLY_REWRITES },
     FailpointRow { point: Failpoint::StoreErased, leader: ONLY_REWRITES, follower: ONLY_REWRITES },
+    FailpointRow { point: Failpoint::FoundersInvited, leader: ONLY_FOUNDING, follower: ONLY_FOUNDING },
+    FailpointRow { point: Failpoint::ClusterCreated, leader: ONLY_FOUNDING, follower: ONLY_FOUNDING },
 ];
 
 /// The failpoints that a command reaches on a node in this role.

@@ -70,7 +70,7 @@ fn a_runbook_with_an_unknown_option_or_argument_calls_no_command() -> Result<()>
         ("enable-encryption.sh prod other", 2),
         ("kek-leak.sh prod new old --help", 0),
         ("rolling-upgrade.sh prod --dry-run", 2),
-        ("rolling-upgrade.sh prod 0.1.0", 2),
+        ("rolling-upgrade.sh prod 1.2.3", 2),
     ] {
         let mut command = Command::new("sh");
         command.args(line.split(' ')).current_dir(workspace::root().join("docs/runbooks"));

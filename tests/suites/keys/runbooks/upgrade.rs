@@ -52,7 +52,7 @@ async fn check_blocked_by(cluster: &Cluster, reason: &str) -> Result<()> {
 
 async fn upgrade_and_finalize(cluster: &Cluster) -> Result<()> {
     let (control, third) = (NodeControl::on(cluster)?, cluster.node(THIRD));
-    cluster.nodes().iter().for_each(|node| install(node, "1-3"));
+    cluster.nodes().iter().for_each(|node| install(node, "1-2"));
     let output = control.run("rolling-upgrade.sh", &[CLUSTER], 0).await?;
     ensure!(output.contains("finalize-upgrade"), "{output}");
     put(cluster, "y", "written by the new build").await?;
@@ -60,30 +60,30 @@ async fn upgrade_and_finalize(cluster: &Cluster) -> Result<()> {
     stop(cluster, THIRD).await?;
     cluster.settle(TIMEOUT).await?;
     check_blocked_by(cluster, "n3: no answer").await?;
-    install(third, "3-4");
+    install(third, "2-3");
     refused_start(&third.process, EXIT_START_REFUSED, REFUSED).await.context("a version was skipped")?;
-    install(third, "1-2");
+    install(third, "1-1");
     start_and_settle(cluster, THIRD).await.context("the rollback")?;
-    check_blocked_by(cluster, "does not support cluster version 3").await?;
+    check_blocked_by(cluster, "does not support cluster version 2").await?;
     stop(cluster, THIRD).await?;
-    install(third, "1-3");
+    install(third, "1-2");
     start_and_settle(cluster, THIRD).await?;
 
     for unchanged in [false, true] {
         let report = admin(cluster, &format!("cluster finalize-upgrade {CONFIRM}"), 0).await?["data"].take();
-        ensure!(report["cluster_version"] == 3 && report["unchanged"] == unchanged, "{report}");
+        ensure!(report["cluster_version"] == 2 && report["unchanged"] == unchanged, "{report}");
     }
-    wait_for_version_3(third).await?;
+    wait_for_raised_version(third).await?;
     stop(cluster, THIRD).await?;
-    install(third, "1-2");
+    install(third, "1-1");
     refused_start(&third.process, EXIT_START_REFUSED, REFUSED).await.context("a late rollback")?;
-    install(third, "3-4");
+    install(third, "2-3");
     start_and_settle(cluster, THIRD).await.map(drop)
 }
 
-async fn wait_for_version_3(node: &Node) -> Result<()> {
-    wait::until(&format!("{} to know version 3", node.name), TIMEOUT, || async {
-        ensure!(node.client().describe().await?.cluster_version == 3);
+async fn wait_for_raised_version(node: &Node) -> Result<()> {
+    wait::until(&format!("{} to know version 2", node.name), TIMEOUT, || async {
+        ensure!(node.client().describe().await?.cluster_version == 2);
         Ok(())
     })
     .await
@@ -99,9 +99,9 @@ async fn check_new_members(cluster: &mut Cluster) -> Result<()> {
     let refused = admin(cluster, &add, 3).await?;
     ensure!(refused["error"]["code"] == "EK-1231", "{refused}");
     cluster.kill(&[index])?;
-    install(node, "3-4");
+    install(node, "2-3");
     cluster.start(index)?;
     cluster.wait_for_answer(index, TIMEOUT).await?;
     admin(cluster, &add, 0).await?;
-    wait_for_version_3(node).await
+    wait_for_raised_version(node).await
 }

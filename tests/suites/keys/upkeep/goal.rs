@@ -2,17 +2,19 @@
 
 use std::collections::BTreeSet;
 use std::process::Stdio;
+use std::sync::Mutex;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use elastickv_tests::test_slots;
 use elastickv_tests::wait::{self, TIMEOUT};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 use super::erasure::QUICK_ERASURE;
 use super::replace_kek::BUNDLED;
 use super::{NODES, YES, configure};
-use crate::artifacts::setup::Trial;
+use crate::artifacts::setup::{GENERATED_KEK, Trial};
 use crate::backups::items;
 
 const GOAL_TIMEOUT: Duration = Duration::from_secs(180);
@@ -93,7 +95,6 @@ async fn each_goal_is_reached_although_the_command_and_each_leader_are_killed() 
         configure(&trial.bundle(node), &[("require-encryption", "")])?;
         trial.start_node()?;
     }
-    trial.wait_for("cluster status", |status| status["data"]["cluster_version"] == 2).await?;
     trial.wait_until_ready().await?;
     trial.create_data_group()?;
     trial.run("kv put old first")?;
@@ -148,5 +149,46 @@ async fn a_goal_can_be_paused_resumed_and_cancelled_and_the_single_steps_still_w
         ensure!(!trial.key_ids()?.contains(old));
     }
     ensure!(trial.has_value("old", "first")?);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: slow"]
+async fn no_command_revives_a_cancelled_erasure_or_resumes_the_goal_of_another_operator() -> Result<()> {
+    let _slot = test_slots::acquire().await?;
+    // With the default retention, an erasure waits for the garbage collection for longer than this test runs.
+    let mut trial = Trial::alone("cancelled-erasure", GENERATED_KEK)?;
+    trial.start_nodes().await?;
+    trial.run("kv put gone/key first")?;
+    let line = format!("encryption erase kv:gone/* {YES} -o json");
+    let command = trial.operator.command(&line, &[]).stdout(Stdio::piped()).spawn()?;
+    let is_waiting = async || trial.goal().is_ok_and(|goal| goal["step"] == "collecting-garbage");
+    wait::until_true("the deletion", TIMEOUT, is_waiting).await?;
+
+    // The command misses the cancellation, and next sees the goal of another operator.
+    let pid = Pid::from_child(&command);
+    kill_process(pid, Signal::STOP)?;
+    let meanwhile = async {
+        trial.run("encryption goal cancel")?;
+        trial.run("kv put gone/key second")?;
+        trial.run("kv put other/key first")?;
+        trial.begin_goal("encryption erase kv:other/*").await?;
+        trial.run("encryption goal pause")
+    };
+    let meanwhile = meanwhile.await;
+    kill_process(pid, Signal::CONT)?;
+    let command = Mutex::new(command);
+    let has_ended = async || command.lock().is_ok_and(|mut it| it.try_wait().is_ok_and(|end| end.is_some()));
+    let ended = wait::until_true("the end of the first command", TIMEOUT, has_ended).await;
+    let mut command = command.into_inner()?;
+    command.kill()?;
+    meanwhile?;
+    ensure!(trial.has_value("gone/key", "second")?, "the cancelled erasure has come back");
+    ended?;
+    let output = String::from_utf8(command.wait_with_output()?.stdout)?;
+    ensure!(output.contains("another one has begun"), "{output}");
+
+    trial.operator.run_json(&format!("encryption enable {YES} --deadline 5s"))?;
+    ensure!(trial.goal()?["state"] == "paused", "`encryption enable` has resumed the other goal");
     Ok(())
 }

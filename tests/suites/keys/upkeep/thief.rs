@@ -194,7 +194,6 @@ async fn encrypt_after_an_interrupted_backup(label: &str, flags: &[&str]) -> Res
     configure(&trial.bundle("n1"), &[("require-encryption", "")])?;
     trial.flags = flags.iter().map(Into::into).collect();
     trial.start_node()?;
-    trial.wait_for("cluster status", |status| status["data"]["cluster_version"] == 2).await?;
     trial.wait_until_ready().await?;
     trial.run(&format!("kv put a {VALUE}"))?;
     for number in 0..8 {

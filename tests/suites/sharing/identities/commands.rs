@@ -3,12 +3,9 @@
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
-use elastickv_proto::v1;
-use elastickv_proto::v1::change_user_request::{Add, Change};
-use elastickv_tests::cluster::ClusterConfig;
 use elastickv_tests::s3::sha256;
 use elastickv_tests::test_slots;
-use elastickv_tests::transcripts::{self, Operator};
+use elastickv_tests::transcripts;
 use elastickv_tests::wait::{self, TIMEOUT};
 
 use super::kubernetes::Kubernetes;
@@ -133,26 +130,5 @@ async fn check_ended_secrets(trusting: &TrustingCluster) -> Result<()> {
     }
     let report = trial.operator.run_json("doctor")?.to_string();
     ensure!(report.contains("of old in the access file has expired"), "{report}");
-    Ok(())
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "release: slow"]
-async fn issuers_and_end_dates_need_the_second_cluster_version() -> Result<()> {
-    let cluster = ClusterConfig::on_tmpfs("old-users").nodes(1).with_tls().at_first_version().start().await?;
-    let operator = Operator::of(&cluster)?;
-    for line in ["user add shop --valid-for 1h", "user issuer set corp https://127.0.0.1:1"] {
-        ensure!(operator.run_json(line)?["error"]["name"] == "VersionUnsupported", "{line}");
-    }
-    let mut users = v1::users_client::UsersClient::new(cluster.nodes()[0].client().channel());
-    let change = Some(Change::Add(Add { lifetime_ms: 1000, ..Add::default() }));
-    let added = users.change_user(v1::ChangeUserRequest { name: "shop".into(), change }).await;
-    let settings = v1::IssuerSettings { url: "https://127.0.0.1:1".into(), ..Default::default() };
-    let change = Some(v1::change_issuer_request::Change::Set(settings));
-    let trusted = users.change_issuer(v1::ChangeIssuerRequest { name: "corp".into(), change }).await;
-    for refusal in [added.err(), trusted.err()] {
-        ensure!(refusal.context("it was accepted")?.message().contains("needs cluster version 2"));
-    }
-    cluster.abandon();
     Ok(())
 }

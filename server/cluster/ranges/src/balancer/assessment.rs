@@ -78,7 +78,6 @@ pub(super) struct ReplicaFacts {
     frozen: Option<(Transfer, Timestamp)>,
     transactions: Vec<DoubtfulTransaction>,
     /// Such a replica does not lead.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     lost_entries: Option<LostEntries>,
 }
 

@@ -260,7 +260,7 @@ mod tests {
             catalog.iter().map(|&(number, state)| (node(number), CatalogReplica { id: REPLICA, state }));
         let members = members.iter().map(|&(number, replica, is_voter)| {
             let store_id = *replica_store_id(id, replica).as_bytes();
-            (node(number), RaftMember { store_id, is_voter, answers: true, is_stalled: false })
+            (node(number), RaftMember { store_id, is_voter, answers: true })
         });
         let raft = LeaderReport { members: members.collect(), ..LeaderReport::default() };
         next_steps(id, &DataGroup { replicas: replicas.collect(), ranges: 0 }, node(1), &raft)

@@ -7,7 +7,6 @@
 use elastickv_types::Timestamp;
 use serde::{Deserialize, Serialize};
 
-/// Needs cluster version 2.
 #[derive(Clone, PartialEq, Eq, Default, derive_more::Debug, Serialize, Deserialize)]
 #[debug("Author({name})")]
 pub struct Author {

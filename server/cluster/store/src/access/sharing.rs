@@ -20,8 +20,7 @@ pub struct SharingRules {
     /// Limits in bytes, by the text of a resource. `kv:PREFIX*` limits the sum of its keys. Any other text with a
     /// final `*` is a default, which applies to each matching bucket, table, queue or Redis database.
     pub quotas: BTreeMap<String, u64>,
-    /// `None` until an operator has changed the defaults. Needs cluster version 2.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// `None` until an operator has changed the defaults.
     pub journal: Option<JournalSettings>,
 }
 

@@ -32,9 +32,8 @@ pub struct User {
     pub old_secrets: Option<OldSecrets>,
     /// A script of this user could not be stopped. A new grant for scripts ends the suspension.
     pub are_scripts_suspended: bool,
-    /// The hashes of the last replaced tokens and secret access keys, newest first. Requires cluster version 2.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) replaced_secrets: Option<Vec<ByteArray<32>>>,
+    /// The hashes of the last replaced tokens and secret access keys, newest first.
+    pub(crate) replaced_secrets: Vec<ByteArray<32>>,
 }
 
 impl User {
@@ -61,13 +60,12 @@ impl User {
     pub(crate) fn remember_replaced(&mut self, new: &UserSecrets) {
         let pairs = self.secrets.hashes().zip(new.hashes());
         let replaced = pairs.filter(|(old, new)| old != new).map(|(old, _)| ByteArray::new(old));
-        let earlier = self.replaced_secrets.take().into_iter().flatten();
-        let all = Vec::from_iter(replaced.chain(earlier).take(REMEMBERED_SECRETS));
-        self.replaced_secrets = (!all.is_empty()).then_some(all);
+        let earlier = std::mem::take(&mut self.replaced_secrets);
+        self.replaced_secrets = replaced.chain(earlier).take(REMEMBERED_SECRETS).collect();
     }
 
     pub(crate) fn has_replaced(&self, secret: &str) -> bool {
-        self.replaced_secrets.iter().flatten().any(|hash| **hash == hash_token(secret))
+        self.replaced_secrets.iter().any(|hash| **hash == hash_token(secret))
     }
 
     /// A user without a token has this in place of a hash. It is unique, and no known text has this hash.
@@ -88,8 +86,7 @@ pub struct UserSecrets {
     #[serde(with = "serde_bytes")]
     pub(crate) token_hash: [u8; 32],
     pub(crate) access_key: Option<StoredAccessKey>,
-    /// The end of the token and of the access key. Requires cluster version 2.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// The end of the token and of the access key.
     pub expires_ms: Option<u64>,
 }
 
@@ -161,7 +158,7 @@ pub(super) mod tests {
             secrets: secrets.clone(),
             old_secrets: Some(OldSecrets { secrets, expires_ms: 9 }),
             are_scripts_suspended: false,
-            replaced_secrets: None,
+            replaced_secrets: vec![ByteArray::new([0xbb; 32])],
         }
     }
 
@@ -172,17 +169,13 @@ pub(super) mod tests {
         assert_format(&user.limits, LIMITS);
         assert_format(user.secrets.access_key.as_ref().unwrap(), ACCESS_KEY);
 
-        let secrets = [&b"\x93\x05\xc4\x20"[..], &[0xaa; 32], ACCESS_KEY].concat();
+        let secrets = [&b"\x94\x05\xc4\x20"[..], &[0xaa; 32], ACCESS_KEY, b"\xc0"].concat();
         assert_format(&user.secrets, &secrets);
-        let expiring = UserSecrets { expires_ms: Some(7), ..user.secrets.clone() };
-        assert_format(&expiring, &[&b"\x94"[..], &secrets[1..], b"\x07"].concat());
         let old_secrets = [&b"\x92"[..], &secrets, b"\x09"].concat();
         assert_format(user.old_secrets.as_ref().unwrap(), &old_secrets);
 
-        let start: &[u8] = b"\x9a\xc4\x100123456789abcdef\xa4shop\x91\xa7monitor\x91";
+        let start: &[u8] = b"\x9b\xc4\x100123456789abcdef\xa4shop\x91\xa7monitor\x91";
         let bytes = [start, GRANT, b"\xc3", LIMITS, b"\x04", &secrets, &old_secrets, b"\xc2"].concat();
-        assert_format(&user, &bytes);
-        let rotated = User { replaced_secrets: Some(vec![ByteArray::new([0xbb; 32])]), ..user };
-        assert_format(&rotated, &[b"\x9b", &bytes[1..], b"\x91\xc4\x20", &[0xbb; 32]].concat());
+        assert_format(&user, &[&bytes[..], b"\x91\xc4\x20", &[0xbb; 32]].concat());
     }
 }

@@ -20,7 +20,7 @@ pub enum CallOrigin {
     Repeated,
 }
 
-/// Which group may execute the request of an adapter (ADR 118). All values except `Home` need cluster version 2.
+/// Which group may execute the request of an adapter (ADR 118).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub enum Venue {
     /// The group that serves the home of the request.
@@ -30,12 +30,6 @@ pub enum Venue {
     HomeOrReferral,
     /// The group that gets the call, although it does not serve the home.
     Guest,
-}
-
-impl Venue {
-    pub(super) fn is_home(&self) -> bool {
-        *self == Self::Home
-    }
 }
 
 /// Decides how long a call may run, and whether it is repeated if its outcome is unknown.

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_consensus::{CommitState, Member};
-use elastickv_fsm::{ClusterVersion, ReplicaState, serialized};
+use elastickv_fsm::{ReplicaState, serialized};
 use elastickv_sys::supervisor::Supervisor;
 use elastickv_sys::task;
 use elastickv_types::{FullNodeId, GroupId, NodeName, Term};
@@ -188,7 +188,7 @@ impl Router {
         request: &P::Request,
         kind: CallKind,
     ) -> Result<P::Response, StoreError> {
-        let may_be_referred = kind == CallKind::RepeatableWrite && self.has_guests();
+        let may_be_referred = kind == CallKind::RepeatableWrite && self.is_distributed();
         let venue = if may_be_referred { Venue::HomeOrReferral } else { Venue::Home };
         Route::to_key(self, key, kind).with_venue(venue).run(procedure, request).await
     }
@@ -208,17 +208,12 @@ impl Router {
         let leads_home =
             self.groups().by_id(self.groups().catalog().range_of(home).group).is_some_and(|it| works(&it));
         if !leads_home
-            && self.has_guests()
+            && self.is_distributed()
             && let Some(own) = self.groups().all().into_iter().rfind(works)
         {
             route.visit(own.id());
         }
         route.run(procedure, request).await
-    }
-
-    /// Whether a request may run in another group than its home.
-    pub(crate) fn has_guests(&self) -> bool {
-        self.is_distributed() && self.groups().has_version(ClusterVersion::SECOND)
     }
 
     /// Executes a procedure on a member, which may be this node. The call is sent only once.

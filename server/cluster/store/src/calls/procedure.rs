@@ -95,7 +95,6 @@ pub(crate) enum Addressee {
         group: GroupId,
         kind: CallKind,
         origin: CallOrigin,
-        #[serde(default, skip_serializing_if = "Venue::is_home")]
         venue: Venue,
     },
     /// The caller cannot reach the leader. The receiver passes the call on.
@@ -103,7 +102,6 @@ pub(crate) enum Addressee {
         group: GroupId,
         kind: CallKind,
         origin: CallOrigin,
-        #[serde(default, skip_serializing_if = "Venue::is_home")]
         venue: Venue,
     },
 }

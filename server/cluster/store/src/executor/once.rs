@@ -42,7 +42,6 @@ pub struct RequestNumber {
     /// Increases with each request of the connection. A connection has at most one request in flight for each home.
     pub sequence: u64,
     /// See [`Store::payer`](crate::Store::payer).
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub payer: Option<Payer>,
 }
 

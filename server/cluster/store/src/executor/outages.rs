@@ -64,8 +64,7 @@ impl Outages {
             let began = Instant::now();
             let groups = BTreeSet::from_iter(router.groups().catalog().ranges().map(|range| range.group));
             let probes = groups.into_iter().map(|group| router.call_group(&Probe, group, &(), limit));
-            // Release 0.1.0 does not know the probe.
-            let has_succeeded = router.has_guests() && try_join_all(Vec::from_iter(probes)).await.is_ok();
+            let has_succeeded = router.is_distributed() && try_join_all(Vec::from_iter(probes)).await.is_ok();
             *self.last_success.lock() = has_succeeded.then_some(began);
             *last_probe = Some(Instant::now());
         }

@@ -36,7 +36,7 @@ struct Contention {
 pub(super) fn host(router: &Router) -> Option<GroupId> {
     let lowest = router.groups().catalog().groups_in_use().next();
     lowest.filter(|host| {
-        router.has_guests() && !router.seems_down(*host) && !SafetyRule::SharedLane.is_disabled()
+        router.is_distributed() && !router.seems_down(*host) && !SafetyRule::SharedLane.is_disabled()
     })
 }
 

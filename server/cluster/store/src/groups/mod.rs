@@ -46,6 +46,11 @@ impl Groups {
         self.control.handle().with_state(|state| state.cluster_version()) >= version
     }
 
+    /// False until this node has applied the first entry of its cluster, or a snapshot.
+    pub fn has_cluster(&self) -> bool {
+        self.control.handle().with_state(|state| state.membership.is_some())
+    }
+
     pub fn by_id(&self, id: GroupId) -> Option<Arc<Group>> {
         if id == GroupId::CONTROL { Some(self.control.clone()) } else { self.data.read().get(&id).cloned() }
     }

@@ -12,7 +12,6 @@ mod rows;
 use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_fsm::ClusterVersion;
 use elastickv_sys::backoff::Backoff;
 use elastickv_sys::random;
 use elastickv_sys::safety_rules::SafetyRule;
@@ -99,7 +98,7 @@ impl Journal {
     }
 
     pub fn is_enabled(&self) -> bool {
-        self.backlog.is_some() && self.router().groups().has_version(ClusterVersion::SECOND)
+        self.backlog.is_some() && self.router().groups().has_cluster()
     }
 
     /// Records an action that has already happened.
@@ -191,7 +190,6 @@ impl Journal {
         loop {
             let drafts = backlog.next_batch().await;
             let Some(cluster) = self.node.cluster_id().filter(|_| self.is_enabled()) else {
-                // A release without a journal may follow, and must not find these rows.
                 drafts.iter().for_each(|draft| settle(draft, None));
                 continue;
             };

@@ -6,7 +6,7 @@
 use std::num::NonZeroU32;
 use std::time::Duration;
 
-use elastickv_fsm::{ClusterVersion, record};
+use elastickv_fsm::record;
 use elastickv_txn::{Consistency, ExpectedKeyState, KeyCondition};
 use elastickv_types::key_spaces::{SHARING_RULES, USERS};
 use elastickv_types::{NodeName, Timestamp, millis};
@@ -47,10 +47,13 @@ pub enum UserError {
     UnknownIssuer(String),
     #[error("{0}")]
     InvalidIssuer(String),
-    #[error("{0} needs cluster version 2; run `cluster finalize-upgrade`")]
-    OldVersion(&'static str),
     #[error(transparent)]
     Store(#[from] StoreError),
+}
+
+/// A lifetime of zero means forever.
+pub(super) fn end_of_secrets(created_ms: u64, lifetime: Duration) -> Option<u64> {
+    (!lifetime.is_zero()).then(|| created_ms.saturating_add(millis(lifetime)))
 }
 
 /// Roles and grants.
@@ -340,7 +343,7 @@ impl UserRegistry {
             secrets: stored,
             old_secrets: None,
             are_scripts_suspended: false,
-            replaced_secrets: None,
+            replaced_secrets: Vec::new(),
         };
         Ok((user, shown))
     }
@@ -362,30 +365,8 @@ impl UserRegistry {
     }
 
     pub(super) fn replace_secrets(&self, user: &mut User, new: UserSecrets, keep_old: Duration) {
-        if self.kv.router().groups().has_version(ClusterVersion::SECOND) {
-            user.remember_replaced(&new);
-        }
+        user.remember_replaced(&new);
         user.replace_secrets(new, self.now_ms(), keep_old);
-    }
-
-    pub(super) fn require_second_version(&self, what: &'static str) -> Result<(), UserError> {
-        if self.kv.router().groups().has_version(ClusterVersion::SECOND) {
-            Ok(())
-        } else {
-            Err(UserError::OldVersion(what))
-        }
-    }
-
-    pub(super) fn end_of_secrets(
-        &self,
-        created_ms: u64,
-        lifetime: Duration,
-    ) -> Result<Option<u64>, UserError> {
-        if lifetime.is_zero() {
-            return Ok(None);
-        }
-        self.require_second_version("an end date")?;
-        Ok(Some(created_ms.saturating_add(millis(lifetime))))
     }
 
     fn new_secrets(
@@ -394,7 +375,7 @@ impl UserRegistry {
         created_ms: u64,
         lifetime: Duration,
     ) -> Result<(UserSecrets, NewSecrets), UserError> {
-        let expires_ms = self.end_of_secrets(created_ms, lifetime)?;
+        let expires_ms = end_of_secrets(created_ms, lifetime);
         let random = |length| {
             let mut bytes = vec![0; length];
             self.random.fill(&mut bytes);

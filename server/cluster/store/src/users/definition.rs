@@ -8,8 +8,7 @@ use elastickv_sys::safety_rules::SafetyRule;
 
 use super::{Privileges, UserError, UserRegistry};
 use crate::access::{
-    Grant, Identity, ResourceKind, StoredAccessKey, TOKEN_PREFIX, User, UserLimits, UserSecrets, UserTable,
-    hash_token,
+    Grant, Identity, ResourceKind, StoredAccessKey, User, UserLimits, UserSecrets, UserTable, hash_token,
 };
 
 const SECRET_BYTES: RangeInclusive<usize> = 32..=256;
@@ -127,7 +126,7 @@ impl UserRegistry {
         // Both secrets have one time. That of the older one counts, so that a new secret does not renew the other one.
         let is_renewed = (has_new_token || has_new_key) && !keeps_token && !keeps_key;
         let created_ms = if is_renewed { self.now_ms() } else { old.created_ms };
-        let expires_ms = self.end_of_secrets(created_ms, wanted.lifetime)?;
+        let expires_ms = super::change::end_of_secrets(created_ms, wanted.lifetime);
         if (has_new_token || has_new_key) && expires_ms.is_some_and(|end_ms| end_ms <= self.now_ms()) {
             return unusable(
                 "the new secret would have expired with the unchanged one; replace both, or raise valid-for",
@@ -150,9 +149,6 @@ impl UserRegistry {
     /// Returns the hash of a new token.
     fn check_token(&self, all: &UserTable, user: &User, token: &str) -> Result<[u8; 32], UserError> {
         check_new_secret(user, "token", token)?;
-        if !token.starts_with(TOKEN_PREFIX) {
-            self.require_second_version("a token without the prefix ekv_")?;
-        }
         let hash = hash_token(token);
         let is_in_access_file =
             self.authenticator.identify(None, Some(token)).is_ok_and(|it| matches!(it, Identity::Token(..)));

@@ -193,7 +193,6 @@ impl UserRegistry {
         name: &str,
         settings: &IssuerSettings,
     ) -> Result<(), UserError> {
-        self.require_second_version("an issuer")?;
         check_name(name).map_err(invalid)?;
         settings.check()?;
         match table.issuers().find(|issuer| (issuer.name == name) != (issuer.settings.url == settings.url)) {

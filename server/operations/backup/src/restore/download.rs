@@ -174,7 +174,7 @@ impl Backups {
         let backup = self.open(reference).await?;
         // The rows of a backup without a key must not reach the disk of an encrypted cluster as plaintext.
         let is_safe = backup.description().header.key.is_some() || self.store().kek().is_none();
-        if is_safe && self.has_second_version() && !SafetyRule::DurableDownloads.is_disabled() {
+        if is_safe && !SafetyRule::DurableDownloads.is_disabled() {
             return Ok(DownloadKey::OfBackup(backup));
         }
         Ok(DownloadKey::Temporary(ObjectCipher::temporary()))

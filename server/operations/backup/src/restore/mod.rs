@@ -243,7 +243,7 @@ impl Backups {
         if groups.is_empty() {
             groups.insert(GroupId::CONTROL);
         }
-        RestoreEvent::Blocking { groups, at: self.has_second_version().then(|| self.now()) }
+        RestoreEvent::Blocking { groups, at: self.now() }
     }
 
     async fn choose_commit_timestamp(&self, restore: &RunningRestore) -> Result<RestoreEvent> {

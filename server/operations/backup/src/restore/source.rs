@@ -116,21 +116,17 @@ impl Backups {
         &self,
         repository: &Repository,
         request: &RestoreRequest,
-    ) -> Result<Option<Vec<WrappedBackupKey>>> {
+    ) -> Result<Vec<WrappedBackupKey>> {
         if request.recovered_keys.is_empty() {
-            return Ok(None);
+            return Ok(Vec::new());
         }
-        let refused =
-            |needed| ErrorKind::RestoreRefused.with(format!("a restore with a recovery key needs {needed}"));
-        if !self.has_second_version() {
-            return Err(refused("cluster version 2; run `elastickv-admin cluster finalize-upgrade`"));
-        }
-        let kek = self.kek().ok_or_else(|| refused("nodes that have a KEK of their own"))?;
+        let text = "a restore with a recovery key needs nodes that have a KEK of their own";
+        let kek = self.kek().ok_or_else(|| ErrorKind::RestoreRefused.with(text))?;
         let mut wrapped = Vec::new();
         for (id, key) in &request.recovered_keys {
             wrapped.push(repository.choose(Some(id), Moment::Newest).await?.wrap_recovered(key, &kek).await?);
         }
-        Ok(Some(wrapped))
+        Ok(wrapped)
     }
 
     pub(crate) fn check_encrypted(&self, repository: &Repository, description: &Description) -> Result<()> {

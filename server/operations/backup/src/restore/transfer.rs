@@ -61,7 +61,7 @@ impl RowTransfer<'_> {
 
     /// Each replica downloads the rows of its group, so that a new leader can write at once.
     pub(crate) async fn download_on_replicas(&self, groups: KeysByGroup) -> Result<()> {
-        if !self.backups.has_second_version() || SafetyRule::DurableDownloads.is_disabled() {
+        if SafetyRule::DurableDownloads.is_disabled() {
             return self.download(groups).await;
         }
         self.begin_download(groups.keys().map(|group| self.replicas(*group).len()).max().unwrap_or(1));

@@ -20,9 +20,8 @@ pub struct KnownBackup {
     /// `None` if the target is a directory of a client. The nodes cannot read such a backup.
     pub header_checksum: Option<[u8; 32]>,
     pub check: BackupCheck,
-    /// `None` instead of an empty list. Requires cluster version 2.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) recovery_keys: Option<Vec<RecoveryKeyName>>,
+    /// The keys for which the backup was also wrapped.
+    pub recovery_keys: Vec<RecoveryKeyName>,
 }
 
 /// What the cluster knows about the objects of a backup.
@@ -68,9 +67,8 @@ pub(crate) struct DeferredKeys {
 }
 
 /// The limit leaves room for keys that the settings no longer name.
-pub(crate) fn recorded_keys(description: &Description) -> Option<Vec<RecoveryKeyName>> {
-    let keys = Vec::from_iter(description.recovery_keys.iter().take(4 * MAX_RECOVERY_KEYS).cloned());
-    Some(keys).filter(|keys| !keys.is_empty())
+pub(crate) fn recorded_keys(description: &Description) -> Vec<RecoveryKeyName> {
+    description.recovery_keys.iter().take(4 * MAX_RECOVERY_KEYS).cloned().collect()
 }
 
 impl KnownBackup {
@@ -88,11 +86,6 @@ impl KnownBackup {
         }
     }
 
-    /// The keys for which the backup was also wrapped.
-    pub fn recovery_keys(&self) -> &[RecoveryKeyName] {
-        self.recovery_keys.as_deref().unwrap_or_default()
-    }
-
     /// `None` if the nodes cannot read the backup.
     pub(crate) fn reference(&self) -> Option<BackupRef> {
         let target = BackupTarget::Shared(self.target.clone());
@@ -100,7 +93,7 @@ impl KnownBackup {
             target,
             id: self.id.clone(),
             header_checksum: self.header_checksum?,
-            recovered_keys: None,
+            recovered_keys: Vec::new(),
         })
     }
 

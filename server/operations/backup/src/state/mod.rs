@@ -78,14 +78,11 @@ pub struct BackupState {
     pub(crate) restored_from: BTreeMap<ClusterId, Timestamp>,
     /// The cluster may have lost a change of its schedule, so it deletes nothing until an operator confirms it.
     pub is_retention_paused: bool,
-    /// `None` before cluster version 2.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// `None` until a leader has first changed the state.
     pub(crate) observed_time: Option<ObservedTime>,
-    /// The backups that have begun but are not complete, oldest first. Requires `observed_time`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) unfinished: Option<Vec<KnownBackup>>,
-    /// When an operator has said that the cluster needs no backups. Requires `unfinished`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// The backups that have begun but are not complete, oldest first.
+    pub unfinished: Vec<KnownBackup>,
+    /// When an operator has said that the cluster needs no backups.
     pub declined_at: Option<Timestamp>,
 }
 
@@ -266,35 +263,12 @@ impl BackupState {
         true
     }
 
-    /// The fields are stored by position, so the optional fields before a present one must be present too.
-    pub(crate) fn fill_earlier_fields(&mut self, now: Timestamp) {
-        if self.declined_at.is_some() {
-            self.unfinished.get_or_insert_default();
-        }
-        if self.unfinished.is_some() && self.observed_time.is_none() {
-            self.observe(now..=now);
-        }
-    }
-
-    /// Removes what the cluster learns by itself, but must not store before cluster version 2.
-    pub(crate) fn drop_fields_of_second_version(&mut self) {
-        self.unfinished = None;
-        let growing = self.current.iter_mut().chain(&mut self.next).map(|growing| &mut growing.known);
-        for backup in self.backups.iter_mut().chain(growing) {
-            backup.recovery_keys = None;
-        }
-    }
-
-    pub fn unfinished(&self) -> &[KnownBackup] {
-        self.unfinished.as_deref().unwrap_or_default()
-    }
-
     /// Beyond [`MAX_UNMANAGED_BACKUPS`], forgets the oldest one. It prefers an encrypted one.
     pub(crate) fn remember_unfinished(&mut self, backup: KnownBackup) {
-        if self.backups.iter().chain(self.unfinished()).any(|known| known.id == backup.id) {
+        if self.backups.iter().chain(&self.unfinished).any(|known| known.id == backup.id) {
             return;
         }
-        let all = self.unfinished.get_or_insert_default();
+        let all = &mut self.unfinished;
         all.push(backup);
         all.sort_by_key(|backup| backup.from);
         if all.len() > MAX_UNMANAGED_BACKUPS {
@@ -303,7 +277,7 @@ impl BackupState {
     }
 
     pub(crate) fn forget_unfinished(&mut self, id: &str) {
-        self.unfinished.iter_mut().for_each(|all| all.retain(|backup| backup.id != id));
+        self.unfinished.retain(|backup| backup.id != id);
     }
 
     pub(crate) fn forget(&mut self, id: &str) {

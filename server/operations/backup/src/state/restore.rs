@@ -81,8 +81,7 @@ pub(crate) struct RunningRestore {
     pub origin: Option<ClusterId>,
     /// A new leader continues from here.
     pub written: ComparedKeys,
-    /// When the first group may have stopped serving the keys. `None` until then, and before cluster version 2.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// When the first group may have stopped serving the keys. `None` until then.
     pub blocked_at: Option<Timestamp>,
 }
 

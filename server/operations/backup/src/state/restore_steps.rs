@@ -43,7 +43,7 @@ pub(crate) enum RestoreEvent {
     /// These groups are about to stop serving the keys. The next leader must know that it has to unblock them.
     Blocking {
         groups: BTreeSet<GroupId>,
-        at: Option<Timestamp>,
+        at: Timestamp,
     },
     Blocked {
         commit_ts: Timestamp,
@@ -109,7 +109,7 @@ impl RunningRestore {
         match (self.next_step(), event) {
             (Download | Block | Write, RestoreEvent::Blocking { groups, at }) => {
                 self.groups.extend(groups);
-                self.blocked_at = self.blocked_at.or(at);
+                self.blocked_at.get_or_insert(at);
             }
             (Block, RestoreEvent::Blocked { commit_ts, groups }) => {
                 self.outcome.commit_ts = Some(commit_ts);

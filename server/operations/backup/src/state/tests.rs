@@ -57,7 +57,7 @@ fn known_backup() -> (KnownBackup, Vec<u8>) {
         is_scheduled: true,
         header_checksum: Some(CHECKSUM),
         check: check().0,
-        recovery_keys: Some(Vec::new()),
+        recovery_keys: Vec::new(),
     };
     pinned(
         backup,
@@ -75,7 +75,7 @@ fn reference() -> (BackupRef, Vec<u8>) {
         target: BackupTarget::Shared("s3://b".into()),
         id: "id".into(),
         header_checksum: CHECKSUM,
-        recovered_keys: Some(Vec::new()),
+        recovered_keys: Vec::new(),
     };
     pinned(reference, &[b"\x94\x81\xa6Shared\xa6s3://b\xa2id", STORED_CHECKSUM, b"\x90"])
 }
@@ -171,7 +171,7 @@ fn the_state_and_its_records_can_gain_a_field() {
         restored_from: BTreeMap::new(),
         is_retention_paused: false,
         observed_time: Some(ObservedTime::until(Timestamp::from_u64(6))),
-        unfinished: Some(Vec::new()),
+        unfinished: Vec::new(),
         declined_at: Some(Timestamp::from_u64(7)),
     };
     let (state, stored) = pinned(
@@ -192,18 +192,7 @@ fn the_state_and_its_records_can_gain_a_field() {
             b"\xc0\xc3\x80\xc2\x92\x06\x90\x90\x07",
         ],
     );
-    assert_eq!(BackupState::decode(&stored), Ok(state.clone()));
-
-    let state = BackupState { unfinished: None, declined_at: None, ..state };
-    let stored = [b"\x9f", &stored[3..stored.len() - 2]].concat();
-    assert_eq!(record::encode(&state), stored);
-
-    // With cluster version 1, the records lack their last fields.
-    let (restore, stored_restore) = running_restore();
-    let first_restore = record::encode(&RunningRestore { blocked_at: None, ..restore });
-    assert_eq!(first_restore, [b"\x9f", &stored_restore[3..stored_restore.len() - 1]].concat());
-    let first_state = record::encode(&BackupState { observed_time: None, ..state });
-    assert_eq!(first_state, [b"\x9e", &stored[1..stored.len() - 3]].concat());
+    assert_eq!(BackupState::decode(&stored), Ok(state));
 }
 
 #[test]
@@ -211,7 +200,6 @@ fn backups_can_be_declined_before_any_time_was_observed() {
     let mut state = BackupState::default();
     assert!(state.decline(Timestamp::from_u64(7)));
     assert!(!state.decline(Timestamp::from_u64(8)));
-    state.fill_earlier_fields(Timestamp::from_u64(8));
     assert_eq!(BackupState::decode(&record::encode(&state)), Ok(state));
 }
 
@@ -270,7 +258,7 @@ mod restore_steps {
     }
 
     fn blocking(seconds: u64) -> RestoreEvent {
-        RestoreEvent::Blocking { groups: [GroupId::CONTROL].into(), at: Some(at(seconds)) }
+        RestoreEvent::Blocking { groups: [GroupId::CONTROL].into(), at: at(seconds) }
     }
 
     fn failed() -> RestoreEvent {

@@ -202,7 +202,7 @@ fn leftovers(facts: &ReplicaReport) -> Option<GateProblem> {
 #[cfg(test)]
 mod tests {
     use elastickv_consensus::FileCounts;
-    use elastickv_fsm::{ClusterVersion, EncryptionStage, KeyRow, UnixMillis};
+    use elastickv_fsm::{EncryptionStage, KeyRow, UnixMillis};
     use elastickv_types::Commitment;
 
     use super::*;
@@ -244,7 +244,6 @@ mod tests {
             wrapping: None,
         };
         let control = ControlState {
-            cluster_version: ClusterVersion::SECOND,
             stage: EncryptionStage::StorageEncrypted { bootstrap: at(1), storage: at(2) },
             keys: [6, 7, 8].into_iter().map(|id| (key(id), row(id))).collect(),
             ..ControlState::default()

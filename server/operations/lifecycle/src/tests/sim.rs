@@ -172,6 +172,7 @@ pub fn node_id(position: usize) -> FullNodeId {
 
 pub fn member(position: usize) -> Member {
     Member {
+        founding_version: None,
         name: format!("n{}", position + 1).parse().unwrap(),
         address: format!("127.0.0.1:{}", 1001 + position).parse().unwrap(),
         store_id: StoreId::from_bytes([position as u8 + 1; 16]),

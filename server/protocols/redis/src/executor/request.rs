@@ -34,7 +34,6 @@ pub struct Request {
     /// Where the first command continues, after [`Outcome::Unfinished`]. Empty for a read that has waited.
     pub resume_at: Option<Bytes>,
     /// If set, a script may run only these audited commands, because they have their entries in the journal.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub announced: Option<BTreeSet<(String, String)>>,
 }
 

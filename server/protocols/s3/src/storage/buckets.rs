@@ -52,7 +52,6 @@ pub struct Bucket {
     pub policy: Option<Policy>,
     pub documents: BTreeMap<Setting, Element>,
     /// The user who has configured the notifications.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub events_author: Option<Author>,
 }
 
@@ -71,7 +70,6 @@ pub struct BucketSummary {
     pub has_lifecycle: bool,
     pub has_object_lock: bool,
     /// The author of the notifications has lost a grant for one of their queues.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub are_events_revoked: bool,
 }
 

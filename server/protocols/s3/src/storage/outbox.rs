@@ -30,7 +30,6 @@ pub struct Notifications {
     pub bucket: String,
     pub region: String,
     pub rules: Vec<NotificationRule>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub author: Option<Author>,
 }
 
@@ -61,7 +60,6 @@ struct StoredEvent {
     sequence: u64,
     message: String,
     /// An event can outlive its configuration.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     author: Option<Author>,
 }
 

@@ -39,7 +39,6 @@ pub struct Queue {
     /// The queue that a restore has copied. The hashes of ids in the rows still depend on it.
     pub(super) original: Option<QueueId>,
     /// The user who has set the redrive policy.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) redrive_author: Option<Author>,
 }
 
@@ -51,7 +50,6 @@ pub struct CreateQueue {
     pub generation: u64,
     pub attributes: QueueAttributes,
     pub tags: BTreeMap<String, String>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub author: Option<Author>,
 }
 
@@ -103,7 +101,6 @@ pub struct QueueSummary {
     pub name: QueueName,
     pub dead_letter_queue: Option<String>,
     /// The author of the redrive policy has lost a grant for it.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_redrive_revoked: bool,
 }
 

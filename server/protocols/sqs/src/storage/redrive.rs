@@ -45,7 +45,6 @@ pub struct MoveTask {
     /// The task moves no more than this, because failing consumers may refill the queue.
     pub to_move: u64,
     /// The task also needs the current grants of this user.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) author: Option<Author>,
 }
 

@@ -44,7 +44,6 @@ pub struct QueueSettings {
     pub deduplicates_per_group: bool,
     pub redrive: Option<RedrivePolicy>,
     pub original: Option<QueueId>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub redrive_author: Option<Author>,
 }
 

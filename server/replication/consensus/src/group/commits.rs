@@ -41,8 +41,8 @@ pub enum CommitState {
     Stalled,
     /// This replica hears from a leader that has committed in its term. Only that leader knows more.
     Following,
-    /// Like `Following`, but not even a probe has been committed for too long. The leader may be stalled, may have lost
-    /// its quorum, or may run 0.1.0, which proposes no probes.
+    /// Like `Following`, but not even a probe has been committed for too long. The leader may be stalled, or may have
+    /// lost its quorum.
     Overdue,
     /// Until a leader has committed in its term, it cannot even serve reads.
     NoWorkingLeader,

@@ -168,7 +168,6 @@ impl GroupHandle {
         is_trusted
     }
 
-    /// Needs cluster version 2.
     pub async fn compare_regularly(self, schedule: ComparisonSchedule) {
         let Some(rate) = schedule.rate.filter(|_| !SafetyRule::ReplicaComparison.is_disabled()) else {
             self.inner.comparison.lock().is_trusted = true;

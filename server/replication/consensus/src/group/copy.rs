@@ -34,9 +34,8 @@ pub enum CopyRequest {
         applied: LogIndex,
         changed: LogIndex,
     },
-    /// Needs cluster version 2.
     Digest(PartRequest),
-    /// Asks the leader whether the receiver may refuse entries in order to get a snapshot. Needs cluster version 2.
+    /// Asks the leader whether the receiver may refuse entries in order to get a snapshot.
     Rebuild {
         receiver: FullNodeId,
     },

@@ -215,6 +215,10 @@ impl StateMachine {
                     let actions = pending.batch.state().plan_forced_membership();
                     pending.batch.perform(actions).map_err(|error| fault(id, error))?;
                 }
+                let version = membership.nodes().find_map(|(_, member)| member.founding_version);
+                let actions = pending.batch.state().plan_founding(version);
+                pending.batch.perform(actions).map_err(|error| fault(id, error))?;
+                self.check_version(pending.batch.state())?;
                 pending.add_membership(id, &convert::membership(&membership));
                 ApplyResult::default()
             }

@@ -37,7 +37,7 @@ pub enum JobChange {
         /// the meantime, the command is rejected.
         under: KeyId,
     },
-    /// No member of `membership` has a file without encryption. Needs cluster version 2.
+    /// No member of `membership` has a file without encryption.
     ConfirmFiles {
         membership: LogId,
     },

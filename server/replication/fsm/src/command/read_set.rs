@@ -42,7 +42,7 @@ pub struct ReadSet {
     pub(super) predecessors: Bytes,
 }
 
-/// A write of the same group whose values were read before it had committed (ADR 117). It needs cluster version 2.
+/// A write of the same group whose values were read before it had committed (ADR 117).
 #[derive(Clone, PartialEq, Eq, derive_more::Debug)]
 #[debug("Predecessor({request})")]
 pub struct Predecessor {

@@ -12,8 +12,6 @@ use super::{decode, encode};
 
 /// No MessagePack value starts with this byte.
 const INVALID_MARKER: u8 = 0xc1;
-/// A record omits an empty last field that an older version cannot read.
-const MAX_OMITTED_FIELDS: u32 = 1;
 
 /// Asserts that `record` is stored as the `pinned` bytes, that a type with one more field can read these bytes, and
 /// that damaged bytes cause an error. If the bytes differ, the message shows the new ones as a literal.
@@ -26,12 +24,9 @@ pub fn assert_format<T: Serialize + DeserializeOwned>(record: &T, pinned: &[u8])
 
     let added = decode::<WithAddedField<T>>(pinned).map(|later| later.added);
     assert_eq!(added, Ok(None), "{name} cannot gain a field");
-    let has_gained_field = |extended: &Vec<u8>| {
-        rmp_serde::from_slice::<WithAddedField<T>>(extended).is_ok_and(|later| later.added == Some(7))
-    };
-    let extended =
-        (0..=MAX_OMITTED_FIELDS).map(|omitted| append_field(pinned, omitted, 7)).find(has_gained_field);
-    let extended = extended.unwrap_or_else(|| panic!("{name} cannot gain a field"));
+    let extended = append_field(pinned, 7);
+    let later = rmp_serde::from_slice::<WithAddedField<T>>(&extended);
+    assert!(later.is_ok_and(|later| later.added == Some(7)), "{name} cannot gain a field");
     assert!(decode::<T>(&extended).is_err(), "{name} skips an unknown field");
 
     let truncated = (0..pinned.len()).map(|len| pinned.split_at(len).0.to_vec());
@@ -42,13 +37,11 @@ pub fn assert_format<T: Serialize + DeserializeOwned>(record: &T, pinned: &[u8])
     }
 }
 
-/// The omitted fields come first, as `None`.
-fn append_field(mut record: &[u8], omitted: u32, value: u8) -> Vec<u8> {
+fn append_field(mut record: &[u8], value: u8) -> Vec<u8> {
     let fields = rmp::decode::read_array_len(&mut record).expect("a record is a struct");
     let mut header = Vec::new();
-    rmp::encode::write_array_len(&mut header, fields + omitted + 1).expect("the buffer grows as needed");
-    let empty_fields = encode(&None::<u8>).repeat(omitted as usize);
-    [&header[..], record, &empty_fields, &encode(&value)[..]].concat()
+    rmp::encode::write_array_len(&mut header, fields + 1).expect("the buffer grows as needed");
+    [&header[..], record, &encode(&value)[..]].concat()
 }
 
 /// `T` as a later build could define it: the fields of `T`, and then an optional field.

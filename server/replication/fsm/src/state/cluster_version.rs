@@ -14,10 +14,7 @@ use serde::{Deserialize, Serialize};
 pub struct ClusterVersion(pub u32);
 
 impl ClusterVersion {
-    /// The version at which the log of every cluster begins.
     pub const FIRST: Self = Self(1);
-    /// Everything that release 0.1.0 cannot read needs this version.
-    pub const SECOND: Self = Self(2);
 }
 
 impl Default for ClusterVersion {
@@ -42,7 +39,7 @@ impl SupportedVersions {
         if let Some(pretended) = PRETENDED.get() {
             return *pretended;
         }
-        Self::new(1, 2)
+        Self::new(1, 1)
     }
 
     /// Makes this process act as a build with these versions. Only the first call has an effect.
@@ -53,6 +50,12 @@ impl SupportedVersions {
 
     pub const fn new(oldest: u32, newest: u32) -> Self {
         Self { oldest: ClusterVersion(oldest), newest: ClusterVersion(newest) }
+    }
+
+    /// The newest version that all builds support. `None` if they have none in common.
+    pub fn newest_common(builds: &[Self]) -> Option<ClusterVersion> {
+        let newest = builds.iter().map(|build| build.newest).min()?;
+        builds.iter().all(|build| build.oldest <= newest).then_some(newest)
     }
 
     pub fn check(self, version: ClusterVersion) -> Result<(), UnsupportedVersion> {

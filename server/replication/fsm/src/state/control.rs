@@ -58,9 +58,7 @@ impl ControlState {
 
     /// Whether the members encrypt their new files.
     pub fn encrypts_files(&self) -> bool {
-        self.cluster_version >= ClusterVersion::SECOND
-            && self.stage.storage().is_some()
-            && !SafetyRule::FileEncryption.is_disabled()
+        self.stage.storage().is_some() && !SafetyRule::FileEncryption.is_disabled()
     }
 
     /// Whether a rewrite has confirmed that all values, log entries and files are encrypted.

@@ -1,4 +1,4 @@
-//! The key changes that an operator has asked for (ADR 114). This record requires cluster version 2.
+//! The key changes that an operator has asked for (ADR 114).
 
 use elastickv_types::{ByteRate, KekLabel, LogIndex};
 use serde::{Deserialize, Serialize};

@@ -131,6 +131,12 @@ impl GroupState {
         }
     }
 
+    /// The effect of the first entry of a cluster, which names the version that its founders have chosen.
+    pub fn plan_founding(&self, version: Option<ClusterVersion>) -> Vec<PlannedAction> {
+        let is_first = self.control.is_some() && self.membership.is_none();
+        Vec::from_iter(version.filter(|_| is_first).map(PlannedAction::RaiseVersion))
+    }
+
     /// The effect of the entry with which a recovery forces a new membership.
     pub fn plan_forced_membership(&self) -> Vec<PlannedAction> {
         let mut ownership = Ownership::clone(&self.ownership);

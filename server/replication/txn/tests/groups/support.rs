@@ -215,7 +215,7 @@ impl InProcessCluster {
         for number in 1..=size {
             let name = format!("n{number}").parse().unwrap();
             let address = format!("127.0.0.1:100{number}").parse().unwrap();
-            let member = Member { name, address, store_id: StoreId::from_bytes([number; 16]) };
+            let member = Member::new(name, address, StoreId::from_bytes([number; 16]));
             let (dir, engine) = (tempfile::tempdir().unwrap(), Arc::new(ModelEngine::default()));
             cluster.start_node(member, dir, engine, START_MS).await;
         }

@@ -13,7 +13,7 @@ use super::value_files::ValueFileList;
 
 pub(super) const FILE: &str = "manifest";
 pub(super) const TEMPORARY_FILE: &str = "manifest.tmp";
-const MAGIC: &[u8] = b"EKVS\x03";
+const MAGIC: &[u8] = b"EKVS\x04";
 const MAX_BYTES: u64 = 1 << 30;
 pub(super) const LABEL: &[u8] = b"manifest";
 
@@ -66,7 +66,7 @@ pub(super) fn overwrite(files: &dyn Files, path: &Path, label: &[u8], bytes: &[u
 /// Zeroes after the entries make the length a multiple of `unit`.
 pub(super) fn encode(entries: &[ManifestEntry], unit: usize) -> io::Result<Vec<u8>> {
     let mut bytes = MAGIC.to_vec();
-    postcard::to_extend(entries, &mut bytes).map_err(io::Error::other)?;
+    rmp_serde::encode::write(&mut bytes, entries).map_err(io::Error::other)?;
     bytes.resize((bytes.len() + size_of::<u128>()).next_multiple_of(unit) - size_of::<u128>(), 0);
     bytes.extend(xxh3_128(&bytes).to_be_bytes());
     Ok(bytes)
@@ -75,5 +75,5 @@ pub(super) fn encode(entries: &[ManifestEntry], unit: usize) -> io::Result<Vec<u
 pub(super) fn decode(bytes: &[u8]) -> Option<Vec<ManifestEntry>> {
     let (content, checksum) = bytes.split_last_chunk()?;
     let entries = content.strip_prefix(MAGIC).filter(|_| xxh3_128(content).to_be_bytes() == *checksum)?;
-    postcard::from_bytes(entries).ok()
+    rmp_serde::from_slice(entries).ok()
 }

@@ -18,7 +18,6 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_fsm::ClusterVersion;
 use elastickv_sys::{random, task};
 use elastickv_types::{GroupId, RequestId};
 use tokio::sync::mpsc;
@@ -153,8 +152,7 @@ impl Lane {
         let oldest = self.jobs.queue.values().next().map(|queued| &queued.attempts);
         let is_exclusive = oldest.is_some_and(|attempts| attempts.is_contended || attempts.is_alone)
             || self.freshness == Freshness::Settled;
-        let has_format = self.executor.shared.router.groups().has_version(ClusterVersion::SECOND);
-        (has_format && !is_exclusive).then_some(round_trip)
+        (!is_exclusive).then_some(round_trip)
     }
 
     fn is_local(&self) -> bool {

@@ -1,4 +1,4 @@
-//! Builds the bytes of a table. The reader of lsm-tree accepts them, so 0.1.0 can open the store.
+//! Builds the bytes of a table. The reader of lsm-tree accepts them.
 
 use std::io::Cursor;
 

@@ -46,7 +46,9 @@ pub(super) struct TableInfo {
     /// The sum of [`Entry::garbage_bytes`].
     pub(super) garbage_bytes: u64,
     pub(super) has_lost_values: bool,
+    #[serde(with = "serde_bytes")]
     pub(super) checksum: [u8; 16],
+    #[serde(with = "serde_bytes")]
     pub(super) key_list_checksum: [u8; 16],
 }
 

@@ -1,4 +1,4 @@
-//! Compares the tables with those of lsm-tree, which 0.1.0 reads and writes.
+//! Compares the tables with those of lsm-tree.
 
 use std::ops::Bound;
 
