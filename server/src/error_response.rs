@@ -6,6 +6,7 @@ use std::collections::HashMap;
 use std::fmt::Display;
 use std::sync::Arc;
 
+use elastickv_access::{AccessRefusal, AuthenticationError};
 use elastickv_consensus::{
     GroupError, GroupHandle, InboundError, LeaderTransferError, MembershipChangeError, ProposeError,
     TakeSnapshotError,
@@ -13,7 +14,7 @@ use elastickv_consensus::{
 use elastickv_fsm::Rejection;
 use elastickv_lifecycle::{DekError, GateError, Judgement, SuppliedError};
 use elastickv_repository::BackupError;
-use elastickv_store::{AuthenticationError, StepRejection, StoreError};
+use elastickv_store::{StepRejection, StoreError};
 use elastickv_txn::{LimitError, ReadFailure, WriteError};
 use elastickv_types::{ErrorReason, FullNodeId, Timestamp};
 use http::HeaderMap;
@@ -243,10 +244,10 @@ impl ErrorResponse {
                         .with("commit_ts", Timestamp::from_u64(commit_ts))
                 }
             },
-            StoreError::Denied { identity, needs } => {
+            StoreError::Access(AccessRefusal::Denied { identity, needs }) => {
                 Self::not_permitted(&identity, message).with("needs", needs.requirement())
             }
-            StoreError::NotGranted { user, .. } => {
+            StoreError::Access(AccessRefusal::NotGranted { user, .. }) => {
                 Self::not_permitted(&format!("user:{user}"), message).with("needs", "a grant")
             }
             StoreError::ReservedKey => Self::bad_request(ErrorReason::ReservedKey, message),
@@ -265,12 +266,11 @@ impl ErrorResponse {
             | StoreError::TooManyLongReads
             | StoreError::Referred(_)
             | StoreError::Memory(_)
-            | StoreError::UserLimit { .. }
-            | StoreError::WriteBudgetExceeded
+            | StoreError::Access(AccessRefusal::UserLimit { .. } | AccessRefusal::WriteBudgetExceeded)
             | StoreError::TooManyCalls => {
                 Self::new(Code::ResourceExhausted, ErrorReason::Busy, message).retryable()
             }
-            StoreError::QuotaExceeded { .. } => {
+            StoreError::Access(AccessRefusal::QuotaExceeded { .. }) => {
                 Self::new(Code::ResourceExhausted, ErrorReason::QuotaExceeded, message)
             }
             StoreError::JournalFull { .. } => {

@@ -6,7 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_store::{Issuer, IssuerKeys, IssuerSettings, Store, UserError};
+use elastickv_access::{Issuer, IssuerKeys, IssuerSettings};
+use elastickv_store::{Store, UserError};
 use elastickv_sys::task;
 use elastickv_sys::worker::WorkerError;
 use futures_util::future::join_all;

@@ -4,6 +4,7 @@ mod replicas;
 
 use std::str::FromStr;
 
+use elastickv_access::{Resource, UNRESTRICTED, redis_databases};
 use elastickv_backup::{ContainerKind, RowFormats};
 use elastickv_dynamodb::erasure as dynamodb;
 use elastickv_fsm::Deletion;
@@ -11,8 +12,7 @@ use elastickv_s3::restore as s3;
 use elastickv_sqs::{Administration, restore as sqs};
 use elastickv_store::restore::SelectError;
 use elastickv_store::{
-    Consistency, Direction, EntryError, ErrorKind, RangeScan, ReadAt, Requester, Resource, StoreError,
-    UNRESTRICTED, redis_databases,
+    Consistency, Direction, EntryError, ErrorKind, RangeScan, ReadAt, Requester, StoreError,
 };
 use elastickv_types::key_spaces::REDIS_KEYS;
 use elastickv_types::{Span, SpanSet};

@@ -5,6 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use elastickv_access::Issuer;
 use elastickv_backup::{BackupState, KnownBackup};
 use elastickv_fsm::{UnixMillis, UpkeepChange};
 use elastickv_kek::kms::KmsService;
@@ -13,7 +14,7 @@ use elastickv_lifecycle::exposure::{
     BackupEvidence, CredentialKind, Exposure, ExposureEvidence, KekCustody, MemberCredential, MemberSecrets,
     SecretPlace, StoredSecrets, keks_beside_data,
 };
-use elastickv_store::{Call, Consistency, Issuer, Procedure, ReadAt, Requester, StoreError};
+use elastickv_store::{Call, Consistency, Procedure, ReadAt, Requester, StoreError};
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::worker::WorkerError;
 use elastickv_sys::{devices, task};

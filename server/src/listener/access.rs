@@ -1,7 +1,7 @@
 //! The access class of each RPC. An RPC that is not in the table is rejected.
 
+use elastickv_access::Role;
 use elastickv_proto::PREVIEW_PREFIX;
-use elastickv_store::Role;
 
 /// The cluster id that the caller expects.
 pub const CLUSTER_HEADER: &str = "x-elastickv-cluster-id";

@@ -21,7 +21,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use elastickv_store::{AccessKey, Identity, Roles};
+use elastickv_access::{AccessKey, Identity, Roles};
 use elastickv_sys::private_files::{self, OthersAccess};
 use elastickv_types::NodeName;
 use jiff::Timestamp;
@@ -253,7 +253,7 @@ fn check_name(name: &str) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
-    use elastickv_store::Role;
+    use elastickv_access::Role;
 
     use super::*;
 

@@ -10,7 +10,8 @@
 
 use std::sync::Arc;
 
-use elastickv_store::{AuditLine, Identity, Store, Subject};
+use elastickv_access::{AuditLine, Identity, Subject};
+use elastickv_store::Store;
 use futures_util::StreamExt;
 use http::{Request, Response};
 use http_body_util::{BodyStream, StreamBody};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwap;
-use elastickv_store::{
+use elastickv_access::{
     AUDIT_TARGET, AccessKey, AccessKeyError, AuthenticationError, Authenticator, Backlog, FETCHING_KEYS,
     Identity, Role, UNKNOWN_ISSUER, Users,
 };
@@ -386,7 +386,7 @@ pub fn not_a_member(actor: &Identity) -> ErrorResponse {
 
 #[cfg(test)]
 mod tests {
-    use elastickv_store::Roles;
+    use elastickv_access::Roles;
 
     use super::*;
 

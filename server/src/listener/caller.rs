@@ -3,12 +3,12 @@
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
+use elastickv_access::{
+    Action, CallEffect, CallRecord, Identity, OpenEntry, Resource, ResourceKind, Subject,
+};
 use elastickv_fsm::ActorName;
 use elastickv_proto::UNCHECKED_HEADER;
-use elastickv_store::{
-    Action, CallEffect, CallRecord, Identity, OpenEntry, Requester, Resource, ResourceKind, Store,
-    StoreError, Subject,
-};
+use elastickv_store::{Requester, Store, StoreError};
 use http::{HeaderMap, HeaderName};
 use parking_lot::Mutex;
 use tonic::metadata::{MetadataMap, MetadataValue};
@@ -94,7 +94,7 @@ impl Caller {
 
     /// For a call whose response depends on the data of all users.
     pub fn check_reads_all(&self, kind: ResourceKind) -> Result<(), StoreError> {
-        self.actor.permissions().check(Action::Read, Resource::all(kind))
+        Ok(self.actor.permissions().check(Action::Read, Resource::all(kind))?)
     }
 
     pub fn with_message<T>(request: tonic::Request<T>) -> (Arc<Self>, T) {

@@ -158,7 +158,7 @@ impl Logs {
 /// Audit lines are written at any level.
 fn filter(directives: &str) -> EnvFilter {
     let text =
-        format!("{LIBRARY_LEVELS},{directives},{SILENT_LIBRARIES},{}=info", elastickv_store::AUDIT_TARGET);
+        format!("{LIBRARY_LEVELS},{directives},{SILENT_LIBRARIES},{}=info", elastickv_access::AUDIT_TARGET);
     EnvFilter::try_new(text).unwrap_or_else(|_| EnvFilter::new(format!("info,{SILENT_LIBRARIES}")))
 }
 

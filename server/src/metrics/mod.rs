@@ -12,9 +12,10 @@ mod sqs;
 
 use std::collections::BTreeMap;
 
+use elastickv_access::{Authenticator, Identity};
 use elastickv_backup::BackupState;
 use elastickv_consensus::GroupRole;
-use elastickv_store::{Authenticator, Group, Identity};
+use elastickv_store::Group;
 use prometheus_client::encoding::text::encode_registry;
 use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::metrics::family::Family;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use elastickv_store::BytesByResource;
+use elastickv_access::BytesByResource;
 use elastickv_types::{SpanSet, millis};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;

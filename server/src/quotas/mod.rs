@@ -10,7 +10,8 @@ mod resources;
 use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_store::{BytesByResource, Call, Procedure, ResourceKeys, Store, StoreError};
+use elastickv_access::{BytesByResource, ResourceKeys};
+use elastickv_store::{Call, Procedure, Store, StoreError};
 use elastickv_sys::periodic;
 use elastickv_sys::worker::{Worker, WorkerError};
 use elastickv_types::GroupId;
@@ -40,7 +41,7 @@ pub struct QuotaAccounting {
     ledger: Mutex<Ledger>,
 }
 
-/// See [`elastickv_store::Quotas::exchange`].
+/// See [`elastickv_access::Quotas::exchange`].
 struct Exchange(Store);
 
 impl Procedure for Exchange {
@@ -53,7 +54,7 @@ impl Procedure for Exchange {
     }
 }
 
-/// See [`elastickv_store::Quotas::set_resources`].
+/// See [`elastickv_access::Quotas::set_resources`].
 struct SetResources(Store);
 
 impl Procedure for SetResources {

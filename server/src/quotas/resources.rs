@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use elastickv_access::{REDIS_CODE_RESOURCE, SharingRules, redis_databases};
 use elastickv_backup::{ContainerKind, RowFormats};
-use elastickv_store::{Consistency, REDIS_CODE_RESOURCE, SharingRules, Store, StoreError, redis_databases};
+use elastickv_store::{Consistency, Store, StoreError};
 use elastickv_types::key_spaces::{
     DYNAMODB_DATASETS, REDIS_CODE, REDIS_KEYS, RESERVED_PREFIX, S3_SHARDS, SQS_SHARDS,
 };

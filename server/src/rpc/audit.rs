@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use elastickv_access::{
+    CallEffect, CallRecord, JournalChange, Record, RecordKind, SharingChange, SharingRules, Subject,
+};
 use elastickv_proto::v1::audit_server::Audit;
 use elastickv_proto::v1::journal_entry::{Intent, Kind, Outcome, Summary};
 use elastickv_proto::v1::{self, journal_status};
-use elastickv_store::{
-    CallEffect, CallRecord, Direction, JournalChange, JournalEntry, JournalFilter, JournalQuery, Link,
-    Record, RecordKind, SharingChange, SharingRules, Subject, Verification,
-};
+use elastickv_store::{Direction, JournalEntry, JournalFilter, JournalQuery, Link, Verification};
 use elastickv_sys::periodic;
 use elastickv_types::{ClusterId, ErrorReason, Timestamp};
 use futures_util::StreamExt;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use elastickv_access::{CallEffect, ResourceKind, Role, Subject};
 use elastickv_backup::{
     BackupParts, BackupState, BackupTarget, Backups, ContainerKind, JobId, JobOutcome, JobStatus, KeyChanges,
     KnownBackup, RestoreOutcome, RestoreRequest, RestoreScope, Schedule,
@@ -14,7 +15,6 @@ use elastickv_proto::v1::backup_server::Backup;
 use elastickv_proto::v1::follow_job_response::Outcome;
 use elastickv_proto::v1::{self, backup_target, object_request, restore_request};
 use elastickv_repository::{BackupError, Location, Moment, RecoveredKey, StorageReply, Verb, time_text};
-use elastickv_store::{CallEffect, ResourceKind, Role, Subject};
 use elastickv_types::{KekLabel, Span, SpanSet, Timestamp, millis};
 use tonic::{Request, Response, Status};
 
@@ -242,7 +242,7 @@ impl BackupService {
     }
 
     fn require_admin(&self, caller: &Caller) -> Result<(), Status> {
-        caller.actor.require(Role::Admin).map_err(|error| self.node.refusal(error))
+        caller.actor.require(Role::Admin).map_err(|error| self.node.refusal(error.into()))
     }
 
     fn known_backups(&self) -> Result<v1::KnownBackups, ErrorResponse> {

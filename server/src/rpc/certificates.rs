@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use elastickv_access::{CallEffect, Subject};
 use elastickv_fsm::UnixMillis;
 use elastickv_proto::v1;
 use elastickv_proto::v1::certificates_server::Certificates;
-use elastickv_store::{CallEffect, Subject};
 use elastickv_sys::task;
 use elastickv_tls::ReloadingCertificates;
 use elastickv_types::ErrorReason;

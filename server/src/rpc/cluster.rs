@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use elastickv_access::CallEffect;
 use elastickv_backup::Backups;
 use elastickv_consensus::{GroupHandle, GroupStatus, Lag, LeaderTransferError, Member};
 use elastickv_fsm::ClusterVersion;
 use elastickv_lifecycle::{Operations, RaiseVersionError};
 use elastickv_proto::v1;
 use elastickv_proto::v1::cluster_server::Cluster;
-use elastickv_store::CallEffect;
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::worker::WorkerStatus;
 use elastickv_tls::Expiries;
@@ -259,8 +259,8 @@ impl Cluster for ClusterService {
         response.founding = founding(&self.node).await;
         for group in &mut response.groups {
             if let Some(damage) = group.damage.as_mut().filter(|damage| damage.lost_rows > 0)
-                && caller.actor.has(elastickv_store::Role::Read)
-                && caller.check_reads_all(elastickv_store::ResourceKind::Everything).is_ok()
+                && caller.actor.has(elastickv_access::Role::Read)
+                && caller.check_reads_all(elastickv_access::ResourceKind::Everything).is_ok()
                 && let Some(replica) = self.node.group_named(group.group_id)
             {
                 damage.lost_data = name_rows(&self.backups, &replica.handle().replica().lost_rows()).await;
@@ -272,7 +272,7 @@ impl Cluster for ClusterService {
     async fn digest(&self, request: Request<v1::DigestRequest>) -> RpcResult<v1::DigestResponse> {
         let (caller, request) = Caller::with_message(request);
         caller
-            .check_reads_all(elastickv_store::ResourceKind::Everything)
+            .check_reads_all(elastickv_access::ResourceKind::Everything)
             .map_err(|error| self.node.refusal(error))?;
         let replica = wire::group(&self.node, request.group_id)?;
         if request.position_only {

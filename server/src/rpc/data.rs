@@ -4,14 +4,12 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use elastickv_access::{Action, Permissions, Resource, ResourceKind};
 use elastickv_proto::v1::data_server::Data;
 use elastickv_proto::v1::{self, Protocol};
 use elastickv_ranges::statistics::Load;
 use elastickv_sqs::Administration;
-use elastickv_store::{
-    Action, EntryError, EntryName, EntryQuery, ErrorKind, ListedEntry, MAX_ACCESS_KEY_BYTES, Permissions,
-    Resource, ResourceKind,
-};
+use elastickv_store::{EntryError, EntryName, EntryQuery, ErrorKind, ListedEntry, MAX_ACCESS_KEY_BYTES};
 use elastickv_types::ErrorReason;
 use elastickv_types::key_spaces::{DYNAMODB_DATASETS, REDIS_KEYS, RESERVED_PREFIX, S3_SHARDS, SQS_SHARDS};
 use futures_util::{StreamExt, future, stream};

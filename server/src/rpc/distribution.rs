@@ -6,12 +6,13 @@
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
+use elastickv_access::ResourceKind;
 use elastickv_fsm::{Catalog, RangeDescriptor, RangeRejection};
 use elastickv_proto::catalog_watch_event::Payload;
 use elastickv_proto::distribution_server::Distribution;
 use elastickv_proto::*;
 use elastickv_ranges::RangesError;
-use elastickv_store::{ResourceKind, Store, StoreError};
+use elastickv_store::{Store, StoreError};
 use elastickv_types::{ErrorReason, LogIndex, RangeId};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use tonic::{Request, Response, Status};

@@ -4,13 +4,13 @@
 use std::collections::HashMap;
 
 use bytes::Bytes;
+use elastickv_access::CallEffect;
 use elastickv_fsm::{ControlState, OperationKind};
 use elastickv_lifecycle::{
     Judgement, RegisterError, SuppliedKey, SuppliedProposer, SuppliedValues, SuppliedWriter,
 };
 use elastickv_proto::encryption_admin_server::EncryptionAdmin;
 use elastickv_proto::*;
-use elastickv_store::CallEffect;
 use elastickv_types::{ErrorReason, FullNodeId, KeyId, LocalEpoch, LogIndex, Purpose, WrappedKey};
 use tonic::{Code, Request, Response};
 

@@ -1,11 +1,9 @@
 //! The calls of `Users` about trusted issuers.
 
+use elastickv_access::{CallEffect, IssuerSettings, Subject, TokenPattern};
 use elastickv_proto::v1;
 use elastickv_proto::v1::change_issuer_request::Change;
-use elastickv_store::{
-    CallEffect, IssuerChange, IssuerSettings, ListedIssuer, MappingTarget, Subject, TokenPattern, UserError,
-    UsersDraft,
-};
+use elastickv_store::{IssuerChange, ListedIssuer, MappingTarget, UserError, UsersDraft};
 use elastickv_types::ErrorReason;
 use tonic::{Response, Status};
 

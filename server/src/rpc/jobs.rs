@@ -3,11 +3,11 @@
 use std::num::NonZeroU64;
 use std::time::Duration;
 
+use elastickv_access::CallEffect;
 use elastickv_fsm::{CommandOrigin, JobChange, JobCommand, check_job_command};
 use elastickv_proto::v1;
 use elastickv_proto::v1::change_job_request::Change;
 use elastickv_proto::v1::jobs_server::Jobs;
-use elastickv_store::CallEffect;
 use elastickv_types::{ByteRate, ErrorReason, OperationId};
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use elastickv_access::{CallEffect, Role, Subject};
 use elastickv_backup::{BackupState, RewrappedBackups};
 use elastickv_fsm::{
     CommandOrigin, DailyWindow, Erasure, ErasureStage, GoalPhase, KeyGoal, KeyPolicy, UpkeepChange,
@@ -13,7 +14,6 @@ use elastickv_proto::v1;
 use elastickv_proto::v1::erasure_status::State;
 use elastickv_proto::v1::key_upkeep_server::KeyUpkeep;
 use elastickv_proto::v1::set_key_goal_request::Kind;
-use elastickv_store::{CallEffect, Role, Subject};
 use elastickv_types::{ByteRate, ErrorReason, LogIndex, Timestamp, millis};
 use tonic::{Request, Response, Status};
 

@@ -5,9 +5,8 @@ use std::convert::Infallible;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 
-use elastickv_store::{FETCHING_KEYS, Identity};
+use elastickv_access::{FETCHING_KEYS, Identity};
 use elastickv_sys::random;
-use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_types::ErrorReason;
 use http::{HeaderMap, HeaderValue, Request, Response, header};
 use tonic::body::Body;
@@ -93,7 +92,7 @@ impl AccessMiddleware {
         }
         if let (AccessClass::Read | AccessClass::Write, Some(info)) = (class, info) {
             let admitted = info.user_slot.admit(&caller.actor);
-            admitted.map_err(|limit| ErrorResponse::store(self.node.control_group(), limit))?;
+            admitted.map_err(|limit| ErrorResponse::store(self.node.control_group(), limit.into()))?;
         }
         // The sender of a peer call is checked only after its message has arrived. Until then, a node that is not a
         // member must not use the memory for replication.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use elastickv_access::CallEffect;
 use elastickv_consensus::ProposeError;
 use elastickv_fsm::{
     ChangeResult, ControlState, OperationKind, OperationRecord, UnixMillis, check_operation_start,
@@ -14,7 +15,6 @@ use elastickv_lifecycle::{
     SuppliedValues, WaitReason, new_operation_id,
 };
 use elastickv_proto::v1;
-use elastickv_store::CallEffect;
 use elastickv_sys::failpoint;
 use elastickv_types::{ClusterId, ErrorReason, LogIndex, OperationId, Purpose};
 use tokio::time::Instant;

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use elastickv_access::Identity;
 use elastickv_backup::ContainerKind;
-use elastickv_store::{Identity, Store};
+use elastickv_store::Store;
 use elastickv_sys::task;
 use elastickv_types::key_spaces::{
     DYNAMODB_DATASETS, DYNAMODB_DEFINITIONS, REDIS_CODE, REDIS_KEYS, RESERVED_PREFIX, S3_CHUNKS,

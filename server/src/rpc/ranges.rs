@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use elastickv_access::{CallEffect, ResourceKind, Role};
 use elastickv_fsm::{Catalog, PlacementSettings, RangeDescriptor, RangeRejection};
 use elastickv_health::Health;
 use elastickv_proto::v1;
@@ -11,7 +12,7 @@ use elastickv_proto::v1::ranges_server::Ranges;
 use elastickv_ranges::{
     ActivityKind, ControlLeader, DEFAULT_SETTINGS, MoveTarget, RangesError, Survey, UsageTotals,
 };
-use elastickv_store::{CallEffect, ResourceKind, Role, StoreError};
+use elastickv_store::StoreError;
 use elastickv_types::{ErrorReason, GroupId, KeySpan, RangeId, Span, SpanSet};
 use tonic::{Code, Request, Response, Status};
 

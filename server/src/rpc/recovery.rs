@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use elastickv_access::{CallEffect, CallRecord};
 use elastickv_backup::{BackupState, Backups, ContainerKind};
 use elastickv_consensus::LostRows;
 use elastickv_proto::v1::recover_response::{Group, Range, Transaction};
@@ -12,7 +13,6 @@ use elastickv_proto::v1::recovery_server::Recovery;
 use elastickv_proto::v1::{RecoverRequest, RecoverResponse};
 use elastickv_ranges::{Assessment, LostWrites, RangesError};
 use elastickv_repository::BackupError;
-use elastickv_store::{CallEffect, CallRecord};
 use elastickv_types::key_spaces::{
     DYNAMODB_DEFINITIONS, JOURNALS, NAME_SECRET, REDIS_CODE, REDIS_KEYS, RESERVED_PREFIX, S3_DIRECTORY,
     SQS_DIRECTORY, USERS,

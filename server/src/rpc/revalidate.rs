@@ -8,7 +8,7 @@ use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_store::Identity;
+use elastickv_access::Identity;
 use elastickv_sys::clock::SharedClock;
 use futures_util::StreamExt;
 use http::{HeaderMap, Request, header};

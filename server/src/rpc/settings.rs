@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
+use elastickv_access::{CallEffect, SharingChange};
 use elastickv_backup::{Backups, ControlSettings};
 use elastickv_proto::v1::preview_changes_response::Outcome;
 use elastickv_proto::v1::settings_change::Request as Change;
 use elastickv_proto::v1::settings_server::Settings;
 use elastickv_proto::{CHANGE_HEADER, v1};
 use elastickv_ranges::DEFAULT_SETTINGS;
-use elastickv_store::{CallEffect, SharingChange, UsersDraft};
+use elastickv_store::UsersDraft;
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_types::ErrorReason;
 use tonic::{Code, Request, Response, Status};

@@ -1,11 +1,10 @@
 //! `Sharing`: quotas, the switch for public data, and the ids of the audit log.
 
+use elastickv_access::{Action, CallEffect, Identity, Resource, Role, SharingChange, Subject};
 use elastickv_proto::v1;
 use elastickv_proto::v1::change_sharing_request::Change;
 use elastickv_proto::v1::sharing_server::Sharing;
-use elastickv_store::{
-    Action, CallEffect, ChangedRules, Identity, Resource, Role, SharingChange, Subject, UserError,
-};
+use elastickv_store::{ChangedRules, UserError};
 use elastickv_types::ErrorReason;
 use tonic::{Request, Response, Status};
 

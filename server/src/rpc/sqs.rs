@@ -1,10 +1,10 @@
 //! `Sqs`: the queues of the SQS protocol, for operators.
 
 use bytes::Bytes;
+use elastickv_access::{Action, CallEffect, ResourceKind};
 use elastickv_proto::v1;
 use elastickv_proto::v1::sqs_server::Sqs;
 use elastickv_sqs::{self as sqs, Administration, MoveTask, QueueOverview, StoredMessage};
-use elastickv_store::{Action, CallEffect, ResourceKind};
 use elastickv_types::ErrorReason;
 use tonic::{Code, Request, Response, Status};
 

@@ -4,11 +4,11 @@
 //! requests before it runs. It rejects a registration that conflicts with its stored registry. Otherwise, it answers
 //! "not the leader". All other calls are rejected with `NotReady`.
 
+use elastickv_access::Identity;
 use elastickv_consensus::{GroupWaitReason, Membership};
 use elastickv_fsm::serialized;
 use elastickv_proto::v1;
 use elastickv_proto::v1::register_writers_response::Result as RegistrationAnswer;
-use elastickv_store::Identity;
 use elastickv_sys::files::{Files, SystemFiles};
 use elastickv_types::{ErrorReason, GroupId, NodeName};
 use http::{Request, Response};

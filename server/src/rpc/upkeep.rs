@@ -5,11 +5,12 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use elastickv_access::{CallRecord, Subject};
 use elastickv_health::{Health, VoterChange, next_voter_change};
 use elastickv_lifecycle::Operations;
 use elastickv_proto::v1::DescribeResponse;
 use elastickv_ranges::DEFAULT_SETTINGS;
-use elastickv_store::{Call, CallRecord, Procedure, StoreError, Subject};
+use elastickv_store::{Call, Procedure, StoreError};
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::worker::WorkerError;
 use elastickv_types::FullNodeId;

@@ -3,12 +3,12 @@
 use std::num::NonZeroU32;
 use std::time::Duration;
 
+use elastickv_access::{Action, CallEffect, Resource, Role, Subject, User, UserLimits};
 use elastickv_proto::v1;
 use elastickv_proto::v1::change_user_request::Change;
 use elastickv_proto::v1::users_server::Users;
 use elastickv_store::{
-    Action, CallEffect, ChangedUser, Privileges, Resource, Role, Subject, SuppliedAccessKey, User,
-    UserChange, UserDefinition, UserError, UserLimits, UsersDraft,
+    ChangedUser, Privileges, SuppliedAccessKey, UserChange, UserDefinition, UserError, UsersDraft,
 };
 use elastickv_types::ErrorReason;
 use tonic::{Code, Request, Response, Status};

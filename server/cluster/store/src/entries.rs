@@ -1,6 +1,7 @@
 //! The form in which the adapters show their data to operators. An *entry* is a Redis key, an item or an object.
 
 use bytes::Bytes;
+use elastickv_access::AccessRefusal;
 use elastickv_types::key_spaces::{
     DYNAMODB_DATASETS, REDIS_KEYS, RESERVED_PREFIX, S3_SHARDS, SQS_SHARDS, partition_of, tag_of,
 };
@@ -69,6 +70,12 @@ pub fn entry_of(key: &[u8]) -> Option<&[u8]> {
     }
     let is_entry = |(prefix, tag): &(&[u8], u8)| key.starts_with(prefix) && tag_of(key) == Some(*tag);
     (!key.starts_with(RESERVED_PREFIX) || ENTRY_TAGS.iter().any(is_entry)).then_some(key)
+}
+
+impl From<AccessRefusal> for EntryError {
+    fn from(refusal: AccessRefusal) -> Self {
+        StoreError::from(refusal).into()
+    }
 }
 
 impl From<StoreError> for EntryError {

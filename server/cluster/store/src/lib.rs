@@ -2,13 +2,12 @@
 //!
 //! A client can connect to any node, but only the leader of a group can write its keys. This crate hides that: it finds
 //! the group of a request, forwards the request to the leader, and retries if that is safe. It knows no client protocol
-//! and no RPC message.
+//! and no RPC message. [`elastickv_access`] decides who may do what.
 //!
 //! A [`Store`] only holds the parts of the crate together. Each part uses only parts that are listed above it (ADR 89).
 //!
 //! | module | type | job |
 //! |---|---|---|
-//! | `access` | [`AccessControl`] | identities, roles, grants, quotas and the audit log |
 //! | `groups` | [`Groups`] | the replicas on this node |
 //! | `calls` | [`Router`] | executes a [`Procedure`] on a member, or on the leader of a group |
 //! | `kv` | [`KeyValues`] | reads, writes and watches keys, also across groups |
@@ -19,7 +18,6 @@
 //!
 //! A `Store` holds no data. The plain word *store* means the local database of a replica, here as in all other crates.
 
-mod access;
 mod calls;
 mod entries;
 mod error;
@@ -29,7 +27,6 @@ mod journal;
 mod kv;
 mod names;
 mod node;
-mod privilege;
 pub mod restore;
 mod store;
 mod users;
@@ -39,21 +36,11 @@ pub use elastickv_fsm::{
     CommittedWrite, KeySpan, Mutation, Mutations, MutationsBuilder, ReadSet, record, serialized,
 };
 pub use elastickv_mvcc::{ChangedVersion, KeyHistory, KeyVersion, ReadValue, ScanToken, ScannedPair};
-pub use elastickv_tls::PresentedCertificate;
 pub use elastickv_txn::{
     Consistency, DeleteRangeResult, ExpectedKeyState, HoldId, KeyCondition, LimitError, MEMORY_UNIT_BYTES,
     MemoryAccount, MemoryBudget, MemoryCharge, MemoryExhausted, RangeScan, ReadAt, ReadOutput, ScanPage,
 };
 
-pub use access::{
-    AUDIT_TARGET, AccessControl, AccessError, AccessKey, AccessKeyError, ActiveUser, AuditLine, AuditedCall,
-    AuthenticationError, Authenticator, Author, Backlog, BytesByResource, CallEffect, CallRecord, CallerRank,
-    ConnectionSlot, Credentials, FETCHING_KEYS, Grant, Identity, Issuer, IssuerKeys, IssuerSettings,
-    JournalChange, JournalSettings, Login, Marks, OldSecrets, OpenEntry, Payer, Permissions, Quotas,
-    REDIS_CODE_RESOURCE, Record, RecordKind, Requester, Resource, ResourceKeys, ResourceKind, SessionError,
-    SessionRequest, SharingChange, SharingRules, Subject, TemporaryCredentials, TokenPattern, UNKNOWN_ISSUER,
-    UNMAPPED_TOKEN, UNRESTRICTED, User, UserLimits, UserSecrets, Users, redis_databases,
-};
 pub use calls::{
     Call, CallKind, CallOrigin, EncodedCall, MemberInfo, Procedure, REPEAT_WINDOW, Router, Transport,
     TransportError, Venue,
@@ -69,10 +56,9 @@ pub use journal::{
     Chain, Journal, JournalEntry, JournalFilter, JournalHead, JournalKeys, JournalPage, JournalQuery,
     JournalRows, JournalStatus, Link, Verification,
 };
-pub use kv::{AtomicWrite, ChangeBatch, CrossGroupCommitter, Expiry, KeyUpdate, KeyValues};
+pub use kv::{AtomicWrite, ChangeBatch, CrossGroupCommitter, Expiry, KeyUpdate, KeyValues, Requester};
 pub use names::{NameHash, NameHasher, NameSecret};
 pub use node::HostNode;
-pub use privilege::{Action, Role, Roles};
 pub use store::{Store, StoreParts};
 pub use users::{
     ChangedRules, ChangedUser, IssuerChange, ListedIssuer, MappingTarget, NewSecrets, Privileges,

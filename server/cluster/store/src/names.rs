@@ -8,15 +8,16 @@ use arc_swap::ArcSwapOption;
 use aws_lc_rs::aead::{AES_256_GCM_SIV, Aad, LessSafeKey, Nonce, UnboundKey};
 use aws_lc_rs::{hkdf, hmac};
 use bytes::Bytes;
+use elastickv_access::Subject;
 use elastickv_sys::random::SharedRandom;
 use elastickv_txn::{Consistency, ExpectedKeyState, KeyCondition, ReadAt};
 use elastickv_types::key_spaces::NAME_SECRET;
 use futures_util::future::join_all;
 use zeroize::Zeroizing;
 
-use crate::access::{Requester, Subject};
 use crate::calls::{Call, Procedure};
 use crate::error::{ErrorKind, StoreError};
+use crate::kv::Requester;
 use crate::kv::{AtomicWrite, Expiry, KeyUpdate, KeyValues};
 
 /// An id shows the length of its name only in steps of this size.

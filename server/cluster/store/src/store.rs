@@ -4,6 +4,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
+use elastickv_access::{AccessControl, Authenticator, Author, Identity, Payer, Permissions, Quotas};
 use elastickv_fsm::KeyState;
 use elastickv_sys::random::SharedRandom;
 use elastickv_sys::safety_rules::SafetyRule;
@@ -11,7 +12,6 @@ use elastickv_sys::supervisor::Supervisor;
 use elastickv_txn::MemoryBudget;
 use elastickv_types::KekLabel;
 
-use crate::access::{AccessControl, Authenticator, Author, Identity, Payer, Permissions, Quotas};
 use crate::calls::{Router, Transport};
 use crate::executor::Executors;
 use crate::groups::{Group, Groups};
@@ -68,11 +68,12 @@ impl Store {
     pub fn new(parts: StoreParts) -> Self {
         let router = Router::start(parts.groups, parts.supervisor, parts.transport, parts.request_timeout);
         let access = AccessControl::new(parts.authenticator.clone());
+        let node = parts.node.clone();
         let kv = KeyValues::start(
             &router,
             parts.node.clone(),
             access.clone(),
-            Quotas::new(parts.authenticator.clone(), parts.node.clone(), parts.retention),
+            Quotas::new(parts.authenticator.clone(), move || node.disk_room(), parts.retention),
             parts.retention,
         );
         let names = NameSecret::start(&kv, parts.random.clone());

@@ -5,8 +5,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use elastickv_access::{CallEffect, CallRecord, CallerRank, Subject};
 use elastickv_repository::{Backup, BackupError, ErrorKind, Moment, Result, Summary};
-use elastickv_store::{CallEffect, CallRecord, CallerRank, Subject};
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_types::{Timestamp, millis};
 use tokio::time::{sleep, timeout};

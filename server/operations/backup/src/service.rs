@@ -6,11 +6,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use elastickv_access::OpenEntry;
 use elastickv_fsm::{CatalogCommand, Command, CommandAnswer, record};
 use elastickv_kek::Kek;
 use elastickv_ranges::Balancer;
 use elastickv_repository::{Backup, BackupError, Location, RecoveryKey, Repository, Result};
-use elastickv_store::{OpenEntry, Procedure, Store};
+use elastickv_store::{Procedure, Store};
 use elastickv_sys::files::SharedFiles;
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::worker::Worker;

@@ -9,10 +9,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use elastickv_store::{
-    AccessKeyError, AuthenticationError, ConnectionSlot, Identity, MEMORY_UNIT_BYTES, MemoryAccount,
-    MemoryCharge, Payer, RequestNumber, Store,
-};
+use elastickv_access::{AccessKeyError, AuthenticationError, ConnectionSlot, Identity, Payer};
+use elastickv_store::{MEMORY_UNIT_BYTES, MemoryAccount, MemoryCharge, RequestNumber, Store};
 use elastickv_sys::clock::SharedClock;
 use elastickv_sys::random::SharedRandom;
 use elastickv_sys::safety_rules::SafetyRule;

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use elastickv_store::{
+use elastickv_access::{
     AuthenticationError, FETCHING_KEYS, Identity, SessionError, SessionRequest, TemporaryCredentials,
     UNMAPPED_TOKEN,
 };

@@ -1,7 +1,8 @@
 //! What `encryption erase` does to a table (ADR 116).
 
+use elastickv_access::UNRESTRICTED;
 use elastickv_store::restore::{RowSource, SelectResult};
-use elastickv_store::{EntryError, RequestNumber, UNRESTRICTED};
+use elastickv_store::{EntryError, RequestNumber};
 use elastickv_sys::random::SystemRandom;
 use elastickv_types::{Span, SpanSet};
 use serde::de::DeserializeOwned;

@@ -1,5 +1,6 @@
 //! Errors as DynamoDB reports them. SDKs choose their behaviour by the name of the exception and by the HTTP status.
 
+use elastickv_access::AccessRefusal;
 use elastickv_aws::ParseError;
 use elastickv_store::{ErrorKind, StoreError};
 
@@ -144,6 +145,12 @@ impl Error {
 }
 
 /// SDKs retry after throttling and after a status of 500 or 503. As on AWS, only 500 means an unknown outcome.
+impl From<AccessRefusal> for Error {
+    fn from(refusal: AccessRefusal) -> Self {
+        StoreError::from(refusal).into()
+    }
+}
+
 impl From<StoreError> for Error {
     fn from(error: StoreError) -> Self {
         let exception = match error.kind() {

@@ -5,10 +5,10 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use elastickv_access::{Action, CallEffect, Identity, Resource, ResourceKind, Role, Subject};
 use elastickv_aws::{
     self as aws, FinishedRequest, HttpConnection, HttpHandler, Port, Refusal, RefusalKind, Service, Signature,
 };
-use elastickv_store::{Action, CallEffect, Identity, Resource, ResourceKind, Role, Subject};
 use elastickv_sys::random;
 use http::request::Parts;
 use http::{Method, Request, StatusCode, header};

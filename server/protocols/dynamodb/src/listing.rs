@@ -3,10 +3,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use elastickv_store::{
-    Action, EntryContent, EntryError, EntryName, EntryPage, EntryQuery, ErrorKind, ListedEntry, Permissions,
-    Resource, ResourceKind,
-};
+use elastickv_access::{Action, Permissions, Resource, ResourceKind};
+use elastickv_store::{EntryContent, EntryError, EntryName, EntryPage, EntryQuery, ErrorKind, ListedEntry};
 use futures_util::future::try_join_all;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;

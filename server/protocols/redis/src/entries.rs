@@ -1,9 +1,10 @@
 //! Shows and erases keys for operators. It uses the same commands as any client, so the same grants apply.
 
 use bytes::{Buf, Bytes};
+use elastickv_access::{Action, Permissions, Resource, ResourceKind, UNRESTRICTED};
 use elastickv_store::{
-    Action, CallKind, EntryContent, EntryError, EntryName, EntryPage, EntryQuery, ErrorKind, ListedEntry,
-    Permissions, RequestNumber, Resource, ResourceKind, StoreError, UNRESTRICTED,
+    CallKind, EntryContent, EntryError, EntryName, EntryPage, EntryQuery, ErrorKind, ListedEntry,
+    RequestNumber, StoreError,
 };
 use elastickv_sys::random::SystemRandom;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use bytes::Bytes;
+use elastickv_access::AccessRefusal;
 use elastickv_store::StoreError;
 
 use crate::key_type::KeyType;
@@ -87,6 +88,12 @@ impl CommandError {
             Self::ReadOnlyScript => Reply::error("ERR a read-only script cannot run on this thread"),
             Self::Blocked(blocked) => blocked.timeout_reply,
         }
+    }
+}
+
+impl From<AccessRefusal> for CommandError {
+    fn from(refusal: AccessRefusal) -> Self {
+        StoreError::from(refusal).into()
     }
 }
 

@@ -1,6 +1,6 @@
 //! The resources that Redis commands need. The storage checks each key when a command reads or writes it.
 
-use elastickv_store::{Action, Permissions, Resource, ResourceKind, StoreError};
+use elastickv_access::{AccessRefusal, Action, Permissions, Resource, ResourceKind};
 
 pub fn key(database: u8, name: &[u8]) -> Resource<'_> {
     Resource::named(ResourceKind::Redis(Some(database)), name)
@@ -11,7 +11,7 @@ pub fn channel(name: &[u8]) -> Resource<'_> {
 }
 
 /// `None` means all databases.
-pub fn check_flush(permissions: &Permissions, database: Option<u8>) -> Result<(), StoreError> {
+pub fn check_flush(permissions: &Permissions, database: Option<u8>) -> Result<(), AccessRefusal> {
     let keys = Resource::all(ResourceKind::Redis(database));
     permissions.check(Action::Drop, keys).and(permissions.check(Action::Write, keys))
 }
@@ -33,7 +33,7 @@ pub fn of_message<'a>(name: &'a [u8], payload: &'a [u8]) -> Resource<'a> {
 }
 
 /// Any client may subscribe to the events of a kind, because each message is checked too.
-pub fn check_subscription(permissions: &Permissions, name: &[u8]) -> Result<(), StoreError> {
+pub fn check_subscription(permissions: &Permissions, name: &[u8]) -> Result<(), AccessRefusal> {
     if split_notification(name, b"__keyevent@").is_some() {
         return Ok(());
     }
@@ -41,8 +41,8 @@ pub fn check_subscription(permissions: &Permissions, name: &[u8]) -> Result<(), 
 }
 
 /// Lua cannot be interrupted inside of one instruction, so a script can stop the Redis clients of all users.
-pub fn check_scripts(permissions: &Permissions, action: Action) -> Result<(), StoreError> {
-    permissions.check(action, Resource::all(ResourceKind::Scripts)).map_err(|_| StoreError::NotGranted {
+pub fn check_scripts(permissions: &Permissions, action: Action) -> Result<(), AccessRefusal> {
+    permissions.check(action, Resource::all(ResourceKind::Scripts)).map_err(|_| AccessRefusal::NotGranted {
         user: permissions.user().unwrap_or_default().to_owned(),
         action,
         what: format!("with scripts; it needs the grant {action}=scripts"),

@@ -6,10 +6,9 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use elastickv_access::{AccessKey, Action, AuditedCall, CallEffect, Identity, Resource, ResourceKind, Role};
 use elastickv_aws::{ChunkVerifier, KeyName, Mode, S3Signature};
-use elastickv_store::{
-    AccessKey, Action, AuditedCall, CallEffect, Identity, Resource, ResourceKind, Role, Store,
-};
+use elastickv_store::Store;
 
 use crate::error::{Code, Error, Result};
 use crate::request::S3Request;

@@ -1,11 +1,9 @@
 //! Shows objects to operators.
 
 use bytes::Bytes;
+use elastickv_access::{Action, Permissions, Resource, ResourceKind};
 use elastickv_aws::Mode;
-use elastickv_store::{
-    Action, EntryContent, EntryError, EntryName, EntryPage, EntryQuery, ErrorKind, ListedEntry, Permissions,
-    Resource, ResourceKind,
-};
+use elastickv_store::{EntryContent, EntryError, EntryName, EntryPage, EntryQuery, ErrorKind, ListedEntry};
 
 use crate::error::{Code, Error};
 use crate::request::check_key;

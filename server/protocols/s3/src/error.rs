@@ -1,5 +1,6 @@
 //! Errors as S3 reports them.
 
+use elastickv_access::AccessRefusal;
 use elastickv_aws::{Refusal, RefusalKind};
 use elastickv_store::{ErrorKind, MemoryExhausted, StoreError};
 use serde::{Deserialize, Serialize};
@@ -147,6 +148,12 @@ impl From<Code> for Error {
 }
 
 /// SDKs retry after a status of 500 or 503. Only 500 means an unknown outcome.
+impl From<AccessRefusal> for Error {
+    fn from(refusal: AccessRefusal) -> Self {
+        StoreError::from(refusal).into()
+    }
+}
+
 impl From<StoreError> for Error {
     fn from(error: StoreError) -> Self {
         let code = match error.kind() {

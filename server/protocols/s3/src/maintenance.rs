@@ -12,8 +12,9 @@ use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
+use elastickv_access::UNRESTRICTED;
 use elastickv_aws::Mode;
-use elastickv_store::{Group, UNRESTRICTED};
+use elastickv_store::Group;
 use elastickv_sys::worker::{Worker, WorkerError, paced};
 use elastickv_types::GroupId;
 use elastickv_types::key_spaces::S3_DIRECTORY;

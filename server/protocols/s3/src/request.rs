@@ -5,8 +5,9 @@ use std::fmt::Display;
 use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
+use elastickv_access::AuditedCall;
 use elastickv_aws::{HttpConnection, LeaderCommand, Mode, Protection};
-use elastickv_store::{AuditedCall, MemoryCharge, Store};
+use elastickv_store::{MemoryCharge, Store};
 use elastickv_sys::task;
 use http::HeaderMap;
 use http::response::Builder;

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
+use elastickv_access::{Action, Permissions, Resource, ResourceKind};
 use elastickv_aws::{Commands, Mode, Port};
 use elastickv_sqs::SqsService;
-use elastickv_store::{Action, EntryError, Permissions, Resource, ResourceKind};
+use elastickv_store::EntryError;
 use elastickv_types::GroupId;
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt, stream};

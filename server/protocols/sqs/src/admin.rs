@@ -2,9 +2,8 @@
 
 use std::num::NonZeroUsize;
 
-use elastickv_store::{
-    Action, Author, EntryName, Permissions, RequestNumber, Resource, ResourceKind, UNRESTRICTED,
-};
+use elastickv_access::{Action, Author, Permissions, Resource, ResourceKind, UNRESTRICTED};
+use elastickv_store::{EntryName, RequestNumber};
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt, stream};
 

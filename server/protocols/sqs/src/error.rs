@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 
+use elastickv_access::AccessRefusal;
 use elastickv_aws::{ParseError, Refusal, RefusalKind};
 use elastickv_store::{ErrorKind, StoreError};
 use serde::{Deserialize, Serialize};
@@ -140,6 +141,12 @@ pub fn quoted(value: impl Display) -> String {
 }
 
 /// SDKs retry after throttling and after a status of 500 or 503. Only 500 means an unknown outcome.
+impl From<AccessRefusal> for Error {
+    fn from(refusal: AccessRefusal) -> Self {
+        StoreError::from(refusal).into()
+    }
+}
+
 impl From<StoreError> for Error {
     fn from(error: StoreError) -> Self {
         let code = match error.kind() {

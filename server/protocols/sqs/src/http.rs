@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use elastickv_access::{Action, CallEffect, Identity, Resource, ResourceKind, Role};
 use elastickv_aws::{self as aws, FinishedRequest, HttpConnection, HttpHandler, Port, Service, Signature};
-use elastickv_store::{Action, CallEffect, Identity, Resource, ResourceKind, Role};
 use elastickv_sys::{random, task};
 use http::request::Parts;
 use http::{Method, Request, Response, StatusCode, header};

@@ -13,7 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use elastickv_store::{Group, UNRESTRICTED};
+use elastickv_access::UNRESTRICTED;
+use elastickv_store::Group;
 use elastickv_sys::backoff::Backoff;
 use elastickv_sys::worker::{Worker, WorkerError, paced};
 use elastickv_types::GroupId;

@@ -9,10 +9,10 @@ mod requests;
 use std::sync::Arc;
 use std::time::Duration;
 
+use elastickv_access::{CallEffect, CallRecord, CallerRank, OpenEntry};
 use elastickv_backup::Backups;
 use elastickv_fsm::{GoalPhase, JobPhase};
 use elastickv_lifecycle::{ClusterView, Obstacle, Operations, policy};
-use elastickv_store::{CallEffect, CallRecord, CallerRank, OpenEntry};
 use elastickv_sys::backoff::Backoff;
 use elastickv_sys::periodic;
 use elastickv_sys::safety_rules::SafetyRule;

@@ -6,6 +6,7 @@ mod addition;
 use std::sync::Arc;
 use std::time::Duration;
 
+use elastickv_access::{CallEffect, Subject};
 use elastickv_consensus::{
     GroupError, GroupRole, GroupStatus, LeaderTransferError, Member, MembershipChange, MembershipChangeError,
 };
@@ -13,7 +14,6 @@ use elastickv_fsm::{OperationKind, Rejection};
 use elastickv_lifecycle::Operations;
 use elastickv_proto::raft_admin_server::RaftAdmin;
 use elastickv_proto::*;
-use elastickv_store::{CallEffect, Subject};
 use elastickv_types::{ErrorReason, LogIndex, NodeName};
 use tokio::time::Instant;
 use tonic::{Code, Request, Response, Status};

@@ -5,6 +5,7 @@ mod commit;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use elastickv_access::{AuditedCall, CallEffect, Subject};
 use elastickv_proto::v1::txn_server::Txn;
 use elastickv_proto::v1::{
     BeginRequest, BeginResponse, CommitRequest, CommitResponse, DeleteRangeRequest, DeleteRangeResponse,
@@ -12,8 +13,8 @@ use elastickv_proto::v1::{
     ScanResponse, Version, WatchRequest, WatchResponse,
 };
 use elastickv_store::{
-    AtomicWrite, AuditedCall, CallEffect, ChangeBatch, ChangedVersion, Consistency, Direction, KeyVersion,
-    RangeScan, ReadValue, ScannedPair, Subject,
+    AtomicWrite, ChangeBatch, ChangedVersion, Consistency, Direction, KeyVersion, RangeScan, ReadValue,
+    ScannedPair,
 };
 use futures_util::stream::{BoxStream, StreamExt};
 use tonic::{Request, Response, Status};

@@ -10,18 +10,18 @@ use crate::sharing::settings::{members_of, read};
 /// A stored type, its settings as `FIELD=KEY`, and its other fields: states, secrets, and types of this list.
 const STORED: [(&str, &str, &str); 15] = [
     (
-        "store: User",
+        "access: User",
         "name=users roles=roles grants=grants accepts_certificate=certificate",
         "id limits created_ms secrets old_secrets are_scripts_suspended replaced_secrets",
     ),
-    ("store: UserLimits", "connections=connections requests_per_second=rate", ""),
-    ("store: UserSecrets", "token_hash=token access_key=access-key expires_ms=valid-for", "created_ms"),
-    ("store: Issuer", "name=issuers mappings=mappings", "id settings keys session_secret"),
-    ("store: IssuerSettings", "url=url ca=ca max_session_seconds=max-session", ""),
-    ("store: Mapping", "target=user", "id pattern"),
-    ("store: TokenPattern", "audience=audience claims=claims", ""),
-    ("store: SharingRules", "allows_public_data=public-data quotas=quotas journal=journal", ""),
-    ("store: JournalSettings", "keep_ms=keep max_bytes=max-size marks=marks", ""),
+    ("access: UserLimits", "connections=connections requests_per_second=rate", ""),
+    ("access: UserSecrets", "token_hash=token access_key=access-key expires_ms=valid-for", "created_ms"),
+    ("access: Issuer", "name=issuers mappings=mappings", "id settings keys session_secret"),
+    ("access: IssuerSettings", "url=url ca=ca max_session_seconds=max-session", ""),
+    ("access: Mapping", "target=user", "id pattern"),
+    ("access: TokenPattern", "audience=audience claims=claims", ""),
+    ("access: SharingRules", "allows_public_data=public-data quotas=quotas journal=journal", ""),
+    ("access: JournalSettings", "keep_ms=keep max_bytes=max-size marks=marks", ""),
     ("fsm: KeyUpkeep", "policy=key-policy", "encrypted_at rewritten replaced_kek leak"),
     ("fsm: KeyPolicy", "max_age_ms=max-age window=window rate=rate lock_within_ms=lock-within", ""),
     ("fsm: Catalog", "placement=placement", "version groups moves last_range is_distributed"),
@@ -64,7 +64,7 @@ const CARRIERS: [(&str, &str, &str); 5] = [
         "RESERVED_PREFIX S3_DIRECTORY S3_CHUNKS DYNAMODB_DEFINITIONS DYNAMODB_DATASETS NAME_SECRET S3_SHARDS \
          SQS_DIRECTORY SQS_SHARDS REDIS_KEYS REDIS_CODE DYNAMODB_TOKENS USERS SHARING_RULES JOURNALS RESPONSE_TAG",
     ),
-    ("server/cluster/store/src/access/directory.rs", "pub(crate) const ", "ISSUER_TAG USER_TAG"),
+    ("server/cluster/access/src/directory.rs", "pub const ", "ISSUER_TAG USER_TAG"),
 ];
 const SERIALIZED: &str = "tests/compatibility/serialized.txt";
 

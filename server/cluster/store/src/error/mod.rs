@@ -6,16 +6,14 @@
 mod rejection;
 
 use std::borrow::Cow;
-use std::num::NonZeroU32;
 use std::time::Duration;
 
+use elastickv_access::AccessRefusal;
 use elastickv_consensus::GroupError;
 use elastickv_sys::worker::WorkerError;
 use elastickv_txn::{LimitError, MemoryExhausted, ReadFailure, TransactionStepError, WriteError};
 use elastickv_types::{FullNodeId, GroupId};
 use serde::{Deserialize, Serialize};
-
-use crate::privilege::{Action, Role};
 
 pub use rejection::StepRejection;
 
@@ -51,8 +49,8 @@ pub enum StoreError {
     /// There is either one reason for the whole transaction, or one reason per key.
     #[error("{}", .0.first().map_or("no reason was given", |first| &first.message))]
     Rejected(Vec<StepRejection>),
-    #[error("permission denied: {identity} needs {}", .needs.requirement())]
-    Denied { identity: String, needs: Role },
+    #[error(transparent)]
+    Access(#[from] AccessRefusal),
     #[error("keys that start with the bytes ff ff are reserved for the data of other protocols")]
     ReservedKey,
     #[error("no leader can be reached; try again")]
@@ -82,19 +80,6 @@ pub enum StoreError {
     /// Another member does not accept calls from this node. `reason` is the stable name of the cause.
     #[error("{message}")]
     Refused { reason: String, message: String },
-    #[error("permission denied: the user {user} has no grant to {action} {what}")]
-    NotGranted { user: String, action: Action, what: String },
-    #[error("the user {user} has reached its limit of {limit} {unit} on this node")]
-    UserLimit { user: String, limit: NonZeroU32, unit: String },
-    #[error(
-        "the storage quota of {limit} bytes is used up; delete data, or ask an operator to raise the quota"
-    )]
-    QuotaExceeded { limit: u64 },
-    #[error(
-        "the resource has a quota, and has written too much recently; try again later, or write less at once. Overwritten \
-         data uses disk space until garbage collection removes it"
-    )]
-    WriteBudgetExceeded,
     /// Nothing was done. The route follows this answer, so no client gets it.
     #[error("the request conflicts with others, and must run in group {0}")]
     Referred(GroupId),
@@ -128,7 +113,7 @@ impl StoreError {
             Self::Limit(_) | Self::ReservedKey => ErrorKind::Invalid,
             Self::Rejected(rejections) if rejections.iter().all(|each| each.retryable) => ErrorKind::Conflict,
             Self::Rejected(_) => ErrorKind::Invalid,
-            Self::Denied { .. } | Self::NotGranted { .. } => ErrorKind::Denied,
+            Self::Access(refusal) => access_kind(refusal),
             Self::NoLeader
             | Self::DataGroupUnavailable
             | Self::ReadInterrupted(_)
@@ -139,13 +124,10 @@ impl StoreError {
             | Self::Unreachable
             | Self::Refused { .. } => ErrorKind::Unavailable,
             Self::WriteInterrupted(_) => ErrorKind::OutcomeUnknown,
-            Self::TooManyCalls
-            | Self::TooManyLongReads
-            | Self::UserLimit { .. }
-            | Self::Memory(_)
-            | Self::Referred(_)
-            | Self::WriteBudgetExceeded => ErrorKind::Busy,
-            Self::QuotaExceeded { .. } | Self::JournalFull { .. } => ErrorKind::OverQuota,
+            Self::TooManyCalls | Self::TooManyLongReads | Self::Memory(_) | Self::Referred(_) => {
+                ErrorKind::Busy
+            }
+            Self::JournalFull { .. } => ErrorKind::OverQuota,
             Self::MalformedMessage => ErrorKind::Damaged,
         }
     }
@@ -193,6 +175,14 @@ impl From<StoreError> for WorkerError {
         let is_permanent =
             matches!(error.kind(), ErrorKind::Denied | ErrorKind::Invalid | ErrorKind::Damaged);
         Self { message: error.to_string(), is_transient: !is_permanent }
+    }
+}
+
+fn access_kind(refusal: &AccessRefusal) -> ErrorKind {
+    match refusal {
+        AccessRefusal::Denied { .. } | AccessRefusal::NotGranted { .. } => ErrorKind::Denied,
+        AccessRefusal::UserLimit { .. } | AccessRefusal::WriteBudgetExceeded => ErrorKind::Busy,
+        AccessRefusal::QuotaExceeded { .. } => ErrorKind::OverQuota,
     }
 }
 

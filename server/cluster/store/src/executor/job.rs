@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use elastickv_access::Payer;
 use elastickv_types::Span;
 use tokio::time::Instant;
 
 use super::transaction::Transaction;
-use crate::access::Payer;
 use crate::calls::{Call, Venue};
 use crate::error::StoreError;
 use crate::groups::Group;

@@ -26,11 +26,11 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use elastickv_access::{Quotas, wait_for_budget};
 use elastickv_types::GroupId;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::access::{Quotas, wait_for_budget};
 use crate::calls::{Router, Venue};
 use crate::error::StoreError;
 use crate::groups::Group;

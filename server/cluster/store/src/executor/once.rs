@@ -14,6 +14,7 @@ use std::cmp::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use elastickv_access::Payer;
 use elastickv_fsm::{record, serialized};
 use elastickv_sys::misbehavior;
 use elastickv_sys::safety_rules::SafetyRule;
@@ -25,7 +26,6 @@ use serde::{Deserialize, Serialize};
 use super::Executor;
 use super::job::{Batch, Home, Job, RunOutcome};
 use super::transaction::{Row, Transaction};
-use crate::access::Payer;
 use crate::calls::{CallOrigin, REPEAT_WINDOW};
 use crate::error::StoreError;
 

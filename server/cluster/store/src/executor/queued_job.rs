@@ -4,13 +4,13 @@ use std::any::Any;
 use std::time::Duration;
 
 use bytes::Bytes;
+use elastickv_access::Payer;
 use elastickv_types::Timestamp;
 use tokio::sync::oneshot;
 
 use super::attempts::Attempts;
 use super::job::{Batch, Job, JobNumber, RunOutcome, Wait};
 use super::transaction::{Obstacles, Transaction};
-use crate::access::Payer;
 use crate::error::StoreError;
 
 pub(super) struct QueuedJob {

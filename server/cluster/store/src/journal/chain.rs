@@ -7,13 +7,12 @@ use std::collections::BTreeMap;
 
 use aws_lc_rs::digest::{SHA256, digest};
 use bytes::Bytes;
+use elastickv_access::{JournalSettings, Record, RecordKind};
 use elastickv_fsm::record;
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_types::key_spaces::JOURNALS;
 use elastickv_types::{ClusterId, FullNodeId, Span, SpanSet};
 use serde::{Deserialize, Serialize};
-
-use crate::access::{JournalSettings, Record, RecordKind};
 
 const MAX_PROBLEMS: usize = 20;
 
@@ -312,7 +311,7 @@ mod tests {
     use elastickv_fsm::record::assert_format;
 
     use super::*;
-    use crate::access::CallRecord;
+    use elastickv_access::CallRecord;
 
     const DAY_MS: u64 = 24 * 3600 * 1000;
 

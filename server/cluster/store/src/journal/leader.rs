@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use elastickv_access::{AUDIT_TARGET, JournalSettings, Record};
 use elastickv_engine::Direction;
 use elastickv_fsm::record;
 use elastickv_sys::periodic;
@@ -19,10 +20,10 @@ use serde::{Deserialize, Serialize};
 
 use super::chain::{BytesByUser, ChainKind, JournalHead, JournalKeys, charged_user};
 use super::rows::JournalRows;
-use crate::access::{AUDIT_TARGET, JournalSettings, Record, Requester};
 use crate::calls::{Call, Procedure};
 use crate::error::StoreError;
 use crate::groups::Group;
+use crate::kv::Requester;
 use crate::kv::{AtomicWrite, Expiry, KeyUpdate};
 use crate::node::HostNode;
 use crate::users::UserRegistry;

@@ -12,6 +12,10 @@ mod rows;
 use std::sync::Arc;
 use std::time::Duration;
 
+use elastickv_access::{
+    AuditedCall, Backlog, CallEffect, CallRecord, CallerRank, Draft, DraftKind, IntentState, OpenEntry,
+    Record, RecordKind,
+};
 use elastickv_sys::backoff::Backoff;
 use elastickv_sys::random;
 use elastickv_sys::safety_rules::SafetyRule;
@@ -23,13 +27,10 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use self::leader::{JournalLeader, RecordBatch};
-use crate::access::{
-    AuditedCall, Backlog, CallEffect, CallRecord, CallerRank, Draft, DraftKind, IntentState, OpenEntry,
-    Record, RecordKind, Requester,
-};
 use crate::calls::{Call, CallKind, Procedure, Router};
 use crate::error::{ErrorKind, StoreError};
 use crate::kv::KeyValues;
+use crate::kv::Requester;
 use crate::node::HostNode;
 use crate::users::UserRegistry;
 

@@ -1,15 +1,16 @@
 //! Reads the rows of journals, on any node.
 
 use bytes::Bytes;
+use elastickv_access::{CallRecord, RecordKind};
 use elastickv_engine::Direction;
 use elastickv_fsm::record;
 use elastickv_txn::{Consistency, RangeScan, ReadAt, ScanPage};
 use elastickv_types::{ClusterId, Span, Timestamp};
 
 use super::chain::{EntryRow, JournalEntry, JournalHead, JournalKeys, Link, Verification};
-use crate::access::{CallRecord, RecordKind, Requester};
 use crate::error::StoreError;
 use crate::kv::KeyValues;
+use crate::kv::Requester;
 
 /// One request examines at most this many entries.
 const PAGE_ROWS: usize = 1000;

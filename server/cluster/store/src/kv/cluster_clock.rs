@@ -8,15 +8,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use elastickv_access::Role;
 use elastickv_txn::{ReadAt, ReadFailure};
 use elastickv_types::{GroupId, Span, Timestamp};
 use futures_util::future::{join_all, try_join_all};
 
 use super::KeyValues;
-use crate::access::Requester;
+use super::Requester;
 use crate::calls::{Call, CallKind, Procedure, Router};
 use crate::error::StoreError;
-use crate::privilege::Role;
 
 #[derive(Debug)]
 pub(super) struct ClusterClock {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use elastickv_access::{Action, Role, wait_for_budget};
 use elastickv_fsm::{Catalog, CommittedWrite, KeyList, Mutations};
 use elastickv_txn::{LimitError, ReadFailure, TransactionStepError, WriteRequest};
 use elastickv_types::{GroupId, Timestamp};
@@ -14,11 +15,10 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use super::KeyValues;
+use super::Requester;
 use super::across_groups::{CommitPlan, CrossGroupCommitter, GroupPart, split_write};
-use crate::access::{Requester, wait_for_budget};
 use crate::calls::{Call, CallKind, Procedure, RETRY_DELAY};
 use crate::error::StoreError;
-use crate::privilege::{Action, Role};
 
 /// Releases the locks of a transaction that the control group has rolled back.
 struct ReleaseLocks;

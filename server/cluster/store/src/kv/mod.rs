@@ -11,6 +11,7 @@ mod across_groups;
 mod cluster_clock;
 mod locking;
 mod reads;
+mod requester;
 mod scans;
 mod watch;
 mod writes;
@@ -19,21 +20,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use elastickv_access::{AccessControl, Action, CallRecord, Quotas, Resource, ResourceKind, Role, Subject};
 use elastickv_fsm::Catalog;
 use elastickv_types::key_spaces::RESERVED_PREFIX;
 use elastickv_types::{GroupId, KeySpan};
 use tokio::time::{Instant, sleep};
 
-use crate::access::{AccessControl, CallRecord, Quotas, Requester, Resource, ResourceKind, Subject};
 use crate::calls::{CallKind, Procedure, RETRY_DELAY, Route, Router, SHORT_RETRY_DELAY};
 use crate::error::StoreError;
 use crate::node::HostNode;
-use crate::privilege::{Action, Role};
 use cluster_clock::ClusterClock;
 use watch::{ParkedFeeds, ReadChanges};
 
 pub use across_groups::CrossGroupCommitter;
 pub(crate) use across_groups::{CommitLimits, CommitPlan, split_write};
+pub use requester::Requester;
 pub use watch::ChangeBatch;
 pub use writes::{AtomicWrite, Expiry, KeyUpdate};
 

@@ -6,6 +6,7 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use elastickv_access::Role;
 use elastickv_fsm::Catalog;
 use elastickv_mvcc::{KeyHistory, ReadValue};
 use elastickv_txn::{Consistency, ReadAt, ReadOutput};
@@ -13,11 +14,10 @@ use elastickv_types::{GroupId, LogIndex, Timestamp};
 use futures_util::future::try_join_all;
 
 use super::KeyValues;
+use super::Requester;
 use super::cluster_clock::ClusterClock;
-use crate::access::Requester;
 use crate::calls::{Call, CallKind, Procedure};
 use crate::error::StoreError;
-use crate::privilege::Role;
 
 type Values = ReadOutput<Vec<Option<ReadValue>>>;
 

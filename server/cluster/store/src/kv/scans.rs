@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::Arc;
 
+use elastickv_access::Role;
 use elastickv_engine::Direction;
 use elastickv_fsm::{Catalog, Segment};
 use elastickv_mvcc::{ScanRequest, ScanToken};
@@ -17,10 +18,9 @@ use futures_util::future::join_all;
 use tokio::time::{Instant, sleep_until};
 
 use super::KeyValues;
-use crate::access::Requester;
+use super::Requester;
 use crate::calls::{Call, CallKind, Procedure};
 use crate::error::StoreError;
-use crate::privilege::Role;
 
 /// A page ends after this many calls to groups, if the client supports tokens.
 const MAX_SEGMENTS_PER_PAGE: usize = 32;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use elastickv_access::{Action, Role, wait_for_budget};
 use elastickv_fsm::{CommittedWrite, KeySet, Mutation, Mutations, ReadSet, UnixMillis, request_created_at};
 use elastickv_mvcc::expiry;
 use elastickv_sys::pause_point;
@@ -15,12 +16,11 @@ use elastickv_txn::{
 use elastickv_types::{KeySpan, RequestId, Timestamp};
 
 use super::KeyValues;
+use super::Requester;
 use super::across_groups::{CommitPlan, CrossGroupCommitter, GroupPart, first_key, split_write};
-use crate::access::{Requester, wait_for_budget};
 use crate::calls::{Call, CallKind, Procedure};
 use crate::error::{ErrorKind, StoreError};
 use crate::groups::Group;
-use crate::privilege::{Action, Role};
 
 /// A group refuses all request ids that are older than the last one that it has evicted. So with many ids from the
 /// future, one user could block the writes of all others. A group cannot fill its table of ids within this time.
@@ -201,7 +201,7 @@ impl KeyValues {
             self.quotas.admit_keys(&request.mutations)
         };
         wait_for_budget(admitted.clone().unwrap_or_default()).await;
-        if let Err(refusal) = admitted {
+        if let Err(refusal) = admitted.map_err(StoreError::from) {
             // An earlier attempt of the request may have filled the quota.
             let Some(id) = request.request_id else { return Err(refusal) };
             let lookup = &(id, Bytes::copy_from_slice(first_key(&request)));

@@ -6,6 +6,10 @@
 use std::num::NonZeroU32;
 use std::time::Duration;
 
+use elastickv_access::{
+    Grant, ResourceKind, Role, Roles, SharingChange, SharingRules, StoredAccessKey, TOKEN_PREFIX, User,
+    UserLimits, UserSecrets, UserTable, hash_token,
+};
 use elastickv_fsm::record;
 use elastickv_txn::{Consistency, ExpectedKeyState, KeyCondition};
 use elastickv_types::key_spaces::{SHARING_RULES, USERS};
@@ -13,15 +17,11 @@ use elastickv_types::{NodeName, Timestamp, millis};
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use super::{ReloadUsers, USER_TAG, UserDefinition, UserRegistry, VERSION_KEY};
-use crate::access::{
-    Grant, Requester, ResourceKind, SharingChange, SharingRules, StoredAccessKey, TOKEN_PREFIX, User,
-    UserLimits, UserSecrets, UserTable, hash_token,
-};
+use super::{ReloadUsers, USER_TAG, UserDefinition, UserRegistry, VERSION_KEY, check_complete};
 use crate::calls::MemberInfo;
 use crate::error::{ErrorKind, StoreError};
+use crate::kv::Requester;
 use crate::kv::{AtomicWrite, Expiry, KeyUpdate};
-use crate::privilege::{Role, Roles};
 
 const MAX_USERS: usize = 10_000;
 /// Each request of a user carries all its grants.
@@ -246,7 +246,7 @@ impl UserRegistry {
     }
 
     pub(super) fn unknown_user(&self, all: &UserTable, name: &str) -> UserError {
-        if let Err(damage) = all.check_complete() {
+        if let Err(damage) = check_complete(all) {
             return damage.into();
         }
         UserError::Unknown(if self.authenticator.file_lists(name) {

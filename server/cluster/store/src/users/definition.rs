@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use elastickv_access::{
+    Grant, Identity, ResourceKind, StoredAccessKey, User, UserLimits, UserSecrets, UserTable, hash_token,
+};
 use elastickv_sys::safety_rules::SafetyRule;
 
 use super::{Privileges, UserError, UserRegistry};
-use crate::access::{
-    Grant, Identity, ResourceKind, StoredAccessKey, User, UserLimits, UserSecrets, UserTable, hash_token,
-};
 
 const SECRET_BYTES: RangeInclusive<usize> = 32..=256;
 const KEY_ID_BYTES: RangeInclusive<usize> = 16..=128;

@@ -2,13 +2,15 @@
 
 use std::sync::Arc;
 
+use elastickv_access::{
+    Grant, IssuerKeys, IssuerSettings, SharingChange, SharingRules, User, UserTable, Users,
+};
 use elastickv_txn::Consistency;
 use elastickv_types::Timestamp;
 use tokio::sync::watch;
 
 use super::change::{check_name, plan_rules};
-use super::{IssuerChange, ListedIssuer, UserChange, UserError, UserRegistry, issuers};
-use crate::access::{Grant, IssuerKeys, IssuerSettings, SharingChange, SharingRules, User, UserTable, Users};
+use super::{IssuerChange, ListedIssuer, UserChange, UserError, UserRegistry, check_complete, issuers};
 use crate::error::StoreError;
 use crate::restore::RowMap;
 
@@ -77,7 +79,7 @@ impl UsersDraft {
     /// In the order of their names.
     pub fn list(&self) -> Result<Vec<User>, StoreError> {
         let table = self.users.table();
-        table.check_complete()?;
+        check_complete(&table)?;
         Ok(table.users().cloned().collect())
     }
 

@@ -3,19 +3,18 @@
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
+use elastickv_access::{
+    Issuer, IssuerKeys, IssuerSettings, KeyRequests, Mapping, Role, Roles, SessionSecret, StoredTarget,
+    TokenPattern, UserTable,
+};
 use elastickv_fsm::record;
 use elastickv_txn::Consistency;
 use elastickv_types::key_spaces::USERS;
 
 use super::change::{ChangedRules, UserError, check_name};
 use super::{ISSUER_TAG, UserRegistry};
-use crate::access::{
-    Issuer, IssuerKeys, IssuerSettings, KeyRequests, Mapping, SessionSecret, StoredTarget, TokenPattern,
-    UserTable,
-};
 use crate::error::StoreError;
 use crate::kv::{Expiry, KeyUpdate};
-use crate::privilege::{Role, Roles};
 
 const MAX_ISSUERS: usize = 16;
 const MAX_MAPPINGS: usize = 500;
@@ -270,7 +269,7 @@ impl UserRegistry {
             return Ok(());
         }
         // A user whose row is damaged may return.
-        let is_in_force = |mapping: &Mapping| table.has_target(mapping) || table.check_complete().is_err();
+        let is_in_force = |mapping: &Mapping| table.has_target(mapping) || !table.is_complete();
         issuer.mappings.retain(|mapping| mapping.pattern != *pattern && is_in_force(mapping));
         if issuer.mappings.len() >= MAX_MAPPINGS {
             return Err(invalid(format!("an issuer can have at most {MAX_MAPPINGS} mappings; use prefixes")));

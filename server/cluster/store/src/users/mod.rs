@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use elastickv_access::{Authenticator, ISSUER_TAG, SharingRules, USER_TAG, User, UserTable, Users};
 use elastickv_engine::Direction;
 use elastickv_sys::periodic;
 use elastickv_sys::random::SharedRandom;
@@ -19,10 +20,10 @@ use elastickv_types::Timestamp;
 use elastickv_types::key_spaces::{SHARING_RULES, USERS};
 use tokio::time::timeout;
 
-use crate::access::{Authenticator, ISSUER_TAG, Requester, SharingRules, USER_TAG, User, UserTable, Users};
 use crate::calls::{Call, Procedure};
 use crate::error::StoreError;
 use crate::kv::KeyValues;
+use crate::kv::Requester;
 
 pub use change::{ChangedRules, ChangedUser, NewSecrets, Privileges, UserChange, UserError};
 pub use definition::{SuppliedAccessKey, UserDefinition};
@@ -34,6 +35,11 @@ const VERSION_KEY: Bytes = Bytes::from_static(USERS);
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const RULES_INTERVAL: Duration = Duration::from_secs(10);
 const FIRST_LOAD_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Fails if a user is missing because its row cannot be decoded.
+fn check_complete(table: &UserTable) -> Result<(), StoreError> {
+    if table.is_complete() { Ok(()) } else { Err(StoreError::undecodable("a user")) }
+}
 
 /// Makes a member load the current users.
 struct ReloadUsers(UserRegistry);
@@ -112,7 +118,7 @@ impl UserRegistry {
     /// The current users, in the order of their names.
     pub async fn list(&self) -> Result<Vec<User>, StoreError> {
         let table = self.load(Consistency::Linearizable).await?;
-        table.check_complete()?;
+        check_complete(&table)?;
         Ok(table.users().cloned().collect())
     }
 
@@ -126,7 +132,7 @@ impl UserRegistry {
         let worker = self.kv.router().supervisor().worker("users");
         loop {
             let loaded = self.load(Consistency::Linearizable).await;
-            worker.record_round(loaded.and_then(|table| table.check_complete()));
+            worker.record_round(loaded.and_then(|table| check_complete(&table)));
             if !self.users().is_loaded() {
                 drop(self.load(Consistency::Stale).await);
             }

@@ -7,12 +7,13 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use elastickv_access::{Issuer, SharingRules, User};
 use elastickv_mvcc::Selection;
 use elastickv_repository::{Backup, ErrorKind, Moment, Result};
 use elastickv_store::restore::{
     Rename, RestoreContext, RestoreSelection, RowMap, RowSource, SelectError, SelectResult,
 };
-use elastickv_store::{Issuer, JournalKeys, NameHasher, Row, SharingRules, User, record};
+use elastickv_store::{JournalKeys, NameHasher, Row, record};
 use elastickv_types::key_spaces::{
     JOURNALS, NAME_SECRET, REDIS_CODE, REDIS_KEYS, RESERVED_PREFIX, SHARING_RULES, USERS,
 };

@@ -10,10 +10,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use elastickv_access::Permissions;
 use elastickv_aws::{ParsedBody, Port, parse_json};
 use elastickv_store::{
-    Batch, CallKind, Executor, Freshness, Home, Job, Permissions, Procedure, ReadPace, RequestNumber,
-    RunOutcome, Store, StoreError, Transaction,
+    Batch, CallKind, Executor, Freshness, Home, Job, Procedure, ReadPace, RequestNumber, RunOutcome, Store,
+    StoreError, Transaction,
 };
 use elastickv_types::Span;
 use serde::{Deserialize, Serialize};

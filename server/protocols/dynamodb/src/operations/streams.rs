@@ -1,6 +1,6 @@
 //! DynamoDB Streams. Each stream has one shard, which contains the changes of its table in the order of their commits.
 
-use elastickv_store::Action;
+use elastickv_access::Action;
 use serde_json::json;
 
 use super::tables::description::{seconds, without_nulls};

@@ -74,7 +74,7 @@ impl WriteRequest {
     /// The caller must have called [`Self::check_size`].
     pub fn execute(&self, db: &Database<'_>, table: &Table) -> Result<Written> {
         if !matches!(self.change, ItemChange::Check) {
-            db.check(elastickv_store::Action::Write, &table.name)?;
+            db.check(elastickv_access::Action::Write, &table.name)?;
         }
         self.check_keys(table)?;
         let is_blind =

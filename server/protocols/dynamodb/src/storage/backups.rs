@@ -1,6 +1,6 @@
 //! A backup is a dataset with a copy of a table's items, and a record with the definition of that table.
 
-use elastickv_store::Action;
+use elastickv_access::Action;
 use serde::{Deserialize, Serialize};
 
 use super::{Database, DatasetId, RecordKind};

@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use elastickv_store::{Action, Row};
+use elastickv_access::Action;
+use elastickv_store::Row;
 use elastickv_types::key_spaces::partition_of;
 use parking_lot::RwLock;
 

@@ -16,11 +16,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use elastickv_access::{Action, Permissions, Resource, ResourceKind, UNRESTRICTED};
 use elastickv_aws::ACCOUNT;
 use elastickv_aws::{Port, Protection};
-use elastickv_store::{
-    Action, Direction, Permissions, Resource, ResourceKind, Row, Transaction, UNRESTRICTED,
-};
+use elastickv_store::{Direction, Row, Transaction};
 use elastickv_sys::random::SharedRandom;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

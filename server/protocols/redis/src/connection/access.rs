@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use elastickv_store::{
+use elastickv_access::{
     AccessError, Action, AuditedCall, CallEffect, ConnectionSlot, Credentials, Identity, Permissions,
-    Resource, ResourceKind, Role, Store, StoreError, Subject,
+    Resource, ResourceKind, Role, Subject,
 };
+use elastickv_store::{Store, StoreError};
 use tokio::sync::watch;
 use tokio::time::Instant;
 

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
-use elastickv_store::{Identity, MemoryAccount, MemoryCharge};
+use elastickv_access::Identity;
+use elastickv_store::{MemoryAccount, MemoryCharge};
 use elastickv_tls::PresentedCertificate;
 use elastickv_types::ShortNodeId;
 use parking_lot::Mutex;

@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
-use elastickv_store::{AuditedCall, CallKind, StoreError};
+use elastickv_access::AuditedCall;
+use elastickv_store::{CallKind, StoreError};
 use futures_util::FutureExt;
 use tokio::time::{Instant, sleep_until};
 

@@ -1,7 +1,7 @@
 //! Commands that run on the node of the connection, and the states of a connection in which they are allowed.
 
 use bytes::Bytes;
-use elastickv_store::Role;
+use elastickv_access::Role;
 use elastickv_sys::task;
 use futures_util::future::BoxFuture;
 

@@ -29,7 +29,8 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use elastickv_store::{MEMORY_UNIT_BYTES, Role};
+use elastickv_access::Role;
+use elastickv_store::MEMORY_UNIT_BYTES;
 use futures_util::FutureExt;
 use tokio::time::{Instant, sleep_until, timeout};
 

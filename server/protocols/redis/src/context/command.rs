@@ -1,7 +1,8 @@
 //! The description of a command: its name, its keys, how it is scheduled, and its handler on the leader.
 
 use bytes::Bytes;
-use elastickv_store::{Action, Permissions, Resource, ResourceKind, Role, StoreError};
+use elastickv_access::{Action, Permissions, Resource, ResourceKind, Role};
+use elastickv_store::StoreError;
 
 use super::DataHandler;
 use crate::grants::{check_flush, check_scripts};

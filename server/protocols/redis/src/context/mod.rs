@@ -131,7 +131,7 @@ impl<'t> Context<'t> {
         let rows = self.storage.rows;
         if command.uses_lua()
             && bytes > 0
-            && rows.quotas().admit(elastickv_store::REDIS_CODE_RESOURCE, bytes).is_err()
+            && rows.quotas().admit(elastickv_access::REDIS_CODE_RESOURCE, bytes).is_err()
         {
             return Err(CommandError::fixed(
                 "OOM the stored scripts and functions have used up the quota redis/code; ask an operator to raise it",

@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use elastickv_store::{CallRecord, Store, Subject, UserChange, UserError};
+use elastickv_access::{CallRecord, Subject};
+use elastickv_store::{Store, UserChange, UserError};
 use elastickv_sys::safety_rules::SafetyRule;
 use parking_lot::Mutex;
 

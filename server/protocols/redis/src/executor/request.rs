@@ -5,7 +5,8 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::Bytes;
-use elastickv_store::{Action, Permissions, RequestNumber, Resource, ResourceKind, Store, Transaction};
+use elastickv_access::{Action, Permissions, Resource, ResourceKind};
+use elastickv_store::{RequestNumber, Store, Transaction};
 use elastickv_types::key_spaces::REDIS_CODE;
 use elastickv_types::{FullNodeId, Span, Timestamp};
 use serde::{Deserialize, Serialize};

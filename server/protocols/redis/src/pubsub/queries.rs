@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use elastickv_store::{Call, Permissions, Procedure, StoreError};
+use elastickv_access::Permissions;
+use elastickv_store::{Call, Procedure, StoreError};
 use elastickv_sys::task;
 use serde::{Deserialize, Serialize};
 

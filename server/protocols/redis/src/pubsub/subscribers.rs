@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use elastickv_store::{Action, Permissions};
+use elastickv_access::{Action, Permissions};
 use elastickv_sys::task;
 use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};

@@ -4,7 +4,8 @@ use std::num::NonZeroUsize;
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use elastickv_store::{Action, Row};
+use elastickv_access::Action;
+use elastickv_store::Row;
 use elastickv_types::Span;
 use elastickv_types::key_spaces::tag_of;
 

@@ -18,7 +18,8 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::Bytes;
-use elastickv_store::{Action, Permissions, Row, StoreError, Transaction};
+use elastickv_access::{Action, Permissions};
+use elastickv_store::{Row, StoreError, Transaction};
 use elastickv_types::Span;
 use elastickv_types::key_spaces::tag_of;
 use tokio::time::Instant;

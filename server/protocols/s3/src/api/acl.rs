@@ -2,8 +2,8 @@
 
 use std::borrow::Cow;
 
+use elastickv_access::Action;
 use elastickv_aws::ACCOUNT;
-use elastickv_store::Action;
 
 use super::SETTING_BYTES;
 use crate::error::{Error, Result};

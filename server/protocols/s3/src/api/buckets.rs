@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use elastickv_store::{Action, Resource, ResourceKind};
+use elastickv_access::{Action, Resource, ResourceKind};
 
 use super::{SETTING_BYTES, acl};
 use crate::encryption;

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use elastickv_store::{Action, CallEffect};
+use elastickv_access::{Action, CallEffect};
 use futures_util::future::join_all;
 
 use super::LIST_BYTES;

@@ -1,6 +1,6 @@
 //! The retention and the legal hold of a version, in documents and in headers.
 
-use elastickv_store::{Action, CallEffect};
+use elastickv_access::{Action, CallEffect};
 use jiff::Timestamp;
 
 use super::SETTING_BYTES;

@@ -13,8 +13,8 @@ use std::ops::Range;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use elastickv_access::Action;
 use elastickv_aws::{LeaderCommand, Mode};
-use elastickv_store::Action;
 use elastickv_types::Timestamp;
 use percent_encoding::percent_decode_str;
 

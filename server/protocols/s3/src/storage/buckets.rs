@@ -9,7 +9,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use elastickv_store::{Author, Permissions, Resource, ResourceKind, Row, Transaction, record};
+use elastickv_access::{Author, Permissions, Resource, ResourceKind};
+use elastickv_store::{Row, Transaction, record};
 use serde::{Deserialize, Serialize};
 
 use super::LeaderCommand;

@@ -8,7 +8,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use elastickv_store::{Action, Author, Resource, ResourceKind, Transaction};
+use elastickv_access::{Action, Author, Resource, ResourceKind};
+use elastickv_store::Transaction;
 use elastickv_types::Timestamp;
 use serde::{Deserialize, Serialize};
 

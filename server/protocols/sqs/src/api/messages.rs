@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use aws_lc_rs::digest::{SHA256, digest};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use elastickv_store::Action;
+use elastickv_access::Action;
 use elastickv_sys::random;
 use serde_json::json;
 

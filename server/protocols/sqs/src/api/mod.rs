@@ -12,8 +12,9 @@ use std::ops::RangeInclusive;
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use elastickv_access::Action;
 use elastickv_aws::{ACCOUNT, HttpConnection, Interruption};
-use elastickv_store::{Action, record};
+use elastickv_store::record;
 use futures_util::future::BoxFuture;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use elastickv_access::{Action, Resource, ResourceKind};
 use elastickv_aws::Protection;
-use elastickv_store::{Action, Resource, ResourceKind};
 use serde_json::json;
 
 use super::{Client, SqsParameters, decode_token, encode_token, in_range, without_empty};

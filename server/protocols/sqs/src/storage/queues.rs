@@ -9,7 +9,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use elastickv_store::{Author, Permissions, Resource, ResourceKind, Transaction};
+use elastickv_access::{Author, Permissions, Resource, ResourceKind};
+use elastickv_store::Transaction;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 

@@ -2,7 +2,8 @@
 //! transaction, so a task continues on a new leader without a loss or a duplicate.
 
 use bytes::Bytes;
-use elastickv_store::{Action, Author, Permissions, Resource, ResourceKind, Transaction};
+use elastickv_access::{Action, Author, Permissions, Resource, ResourceKind};
+use elastickv_store::Transaction;
 use serde::{Deserialize, Serialize};
 
 use super::layout::{DirectoryRow, directory, get, home_shard, put};
@@ -265,7 +266,7 @@ impl MoveTask {
 
 #[cfg(test)]
 mod tests {
-    use elastickv_store::UNRESTRICTED;
+    use elastickv_access::UNRESTRICTED;
     use elastickv_store::record::assert_format;
 
     use super::*;

@@ -15,7 +15,8 @@ use std::collections::btree_map::Entry;
 use std::num::NonZeroUsize;
 
 use bytes::Bytes;
-use elastickv_store::{Author, NameHash, RowPage, Transaction};
+use elastickv_access::Author;
+use elastickv_store::{NameHash, RowPage, Transaction};
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_types::Span;
 use serde::de::DeserializeOwned;

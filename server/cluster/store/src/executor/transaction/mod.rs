@@ -22,6 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use elastickv_access::{Author, Payer, Permissions, Quotas, UNRESTRICTED};
 use elastickv_engine::Direction;
 use elastickv_fsm::{Catalog, KeySet, Mutation, Mutations, ReadSet};
 use elastickv_mvcc::{Gaps, ValueExpiry, expiry};
@@ -30,7 +31,6 @@ use elastickv_txn::{LimitError, Limits, ReadPoint, WriteError, WriteRequest};
 use elastickv_types::key_spaces::DYNAMODB_DATASETS;
 use elastickv_types::{GroupId, KeySpan, Span, Timestamp};
 
-use crate::access::{Author, Payer, Permissions, Quotas, UNRESTRICTED};
 use crate::calls::Router;
 use crate::entries::entry_of;
 use crate::error::StoreError;
@@ -488,7 +488,7 @@ impl Transaction {
 
     /// Charges the writes since the innermost savepoint to their write budgets. Returns how long the client must wait.
     pub(super) fn spend_write_budgets(&self, payer: Option<Payer>) -> Result<Duration, StoreError> {
-        self.quotas.spend_for_rows(self.writes.borrow().sizes_since_savepoint(), payer)
+        Ok(self.quotas.spend_for_rows(self.writes.borrow().sizes_since_savepoint(), payer)?)
     }
 
     pub(crate) fn has_written_since_savepoint(&self) -> bool {

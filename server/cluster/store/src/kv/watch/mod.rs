@@ -18,6 +18,7 @@ mod source;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use elastickv_access::Role;
 use elastickv_mvcc::{ChangedVersion, FeedLimits, FeedPosition};
 use elastickv_txn::{ReadAt, ReadFailure};
 use elastickv_types::{GroupId, KeySpan, Span, Timestamp};
@@ -27,9 +28,8 @@ use futures_util::stream::{BoxStream, StreamExt};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::KeyValues;
-use crate::access::Requester;
 use crate::error::StoreError;
-use crate::privilege::Role;
+use crate::kv::Requester;
 use source::ChangeSource;
 
 pub(super) use source::{ParkedFeeds, ReadChanges};

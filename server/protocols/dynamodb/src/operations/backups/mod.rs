@@ -4,7 +4,7 @@
 mod recovery;
 mod restore;
 
-use elastickv_store::Action;
+use elastickv_access::Action;
 use serde_json::json;
 
 use super::tables::capacity::describe_on_demand;

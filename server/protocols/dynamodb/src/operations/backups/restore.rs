@@ -1,6 +1,6 @@
 //! A restore creates a new table. As on AWS, that table has no stream, TTL, tags, policy or deletion protection.
 
-use elastickv_store::Action;
+use elastickv_access::Action;
 use elastickv_types::Timestamp;
 use serde_json::json;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use elastickv_store::Role;
+use elastickv_access::Role;
 
 use super::introspection::categories;
 use super::{all_commands, help_command};

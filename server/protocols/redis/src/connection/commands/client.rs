@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use elastickv_store::Role;
+use elastickv_access::Role;
 
 use super::{help_command, plain_text};
 use crate::args::Args;

@@ -4,7 +4,7 @@ use std::fmt::{Display, Write};
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
-use elastickv_store::{Action, Permissions, Resource, ResourceKind, Role};
+use elastickv_access::{Action, Permissions, Resource, ResourceKind, Role};
 
 use super::{ACCEPT, plain_text};
 use crate::args::Args;

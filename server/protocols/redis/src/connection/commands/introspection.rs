@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
 use bytes::Bytes;
-use elastickv_store::Role;
+use elastickv_access::Role;
 
 use super::{COMMAND_TABLE, all_commands, help_command};
 use crate::args::Args;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use elastickv_store::{Action, Permissions, Role};
+use elastickv_access::{Action, Permissions, Role};
 use elastickv_sys::task;
 use tokio::task::coop::consume_budget;
 

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use elastickv_store::{Action, CallKind, ErrorKind, Role, StoreError};
+use elastickv_access::{Action, Role};
+use elastickv_store::{CallKind, ErrorKind, StoreError};
 use futures_util::FutureExt;
 use tokio::time::Instant;
 

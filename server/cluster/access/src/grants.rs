@@ -9,10 +9,10 @@ use std::sync::Arc;
 use elastickv_sys::safety_rules::SafetyRule;
 use serde::{Deserialize, Serialize};
 
-use crate::error::StoreError;
 use crate::privilege::Action;
+use crate::refusal::AccessRefusal;
 
-pub(super) const REDIS_DATABASES: u8 = 16;
+pub(crate) const REDIS_DATABASES: u8 = 16;
 const MAX_NAME_BYTES: usize = 256;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -37,9 +37,9 @@ pub enum ResourceKind {
 #[derive(Clone, Copy, derive_more::Debug)]
 #[debug("Resource({kind:?})")]
 pub struct Resource<'a> {
-    pub(super) kind: ResourceKind,
-    pub(super) name: &'a [u8],
-    pub(super) is_prefix: bool,
+    pub(crate) kind: ResourceKind,
+    pub(crate) name: &'a [u8],
+    pub(crate) is_prefix: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, derive_more::Debug, Serialize, Deserialize)]
@@ -182,7 +182,7 @@ impl<'a> Resource<'a> {
 }
 
 impl Grant {
-    pub(crate) fn kind(&self) -> ResourceKind {
+    pub fn kind(&self) -> ResourceKind {
         self.kind
     }
 
@@ -205,7 +205,7 @@ impl Grant {
     }
 
     /// The narrower of the two resources, if one contains the other.
-    pub(super) fn common_part<'a>(&'a self, other: Resource<'a>) -> Option<Resource<'a>> {
+    pub(crate) fn common_part<'a>(&'a self, other: Resource<'a>) -> Option<Resource<'a>> {
         let own = self.resource();
         let (wide, narrow) = if own.kind.contains(other.kind) { (own, other) } else { (other, own) };
         let kind = Some(narrow.kind).filter(|kind| wide.kind.contains(*kind))?;
@@ -219,7 +219,7 @@ impl Grant {
     }
 
     /// Whether a list allows all that this grant allows.
-    pub(crate) fn is_included_in(&self, grants: &[Self]) -> bool {
+    pub fn is_included_in(&self, grants: &[Self]) -> bool {
         self.actions().all(|action| grants.iter().any(|grant| grant.allows(action, self.resource())))
     }
 
@@ -228,7 +228,7 @@ impl Grant {
     }
 
     /// The list keeps one grant for each resource.
-    pub(crate) fn add_to(&self, grants: &mut Vec<Self>) {
+    pub fn add_to(&self, grants: &mut Vec<Self>) {
         match grants.iter_mut().find(|grant| grant.has_resource_of(self)) {
             Some(grant) => grant.actions |= self.actions,
             None => grants.push(self.clone()),
@@ -236,7 +236,7 @@ impl Grant {
     }
 
     /// Also removes the actions from the grants for parts of the resource.
-    pub(crate) fn remove_from(&self, grants: &mut Vec<Self>) {
+    pub fn remove_from(&self, grants: &mut Vec<Self>) {
         for grant in grants.iter_mut().filter(|grant| self.resource().contains(grant.resource())) {
             grant.actions &= !self.actions;
             if self.includes(Action::Append) {
@@ -247,7 +247,7 @@ impl Grant {
     }
 
     /// Whether a list still allows one of the actions of this grant on a part of its resource.
-    pub(crate) fn remains_in<'a>(&self, grants: &'a [Self]) -> Option<&'a Self> {
+    pub fn remains_in<'a>(&self, grants: &'a [Self]) -> Option<&'a Self> {
         let is_part = |grant: &Self| self.resource().contains(grant.resource());
         grants.iter().find(|grant| {
             grant.overrides(self) || (is_part(grant) && self.actions().any(|action| grant.includes(action)))
@@ -338,7 +338,7 @@ impl Permissions {
         self.has_grant(|grant| grant.resource().contains(resource) || resource.contains(grant.resource()))
     }
 
-    pub(super) fn may_read_part_of(&self, resource: Resource<'_>) -> bool {
+    pub(crate) fn may_read_part_of(&self, resource: Resource<'_>) -> bool {
         self.has_grant(|grant| grant.includes(Action::Read) && grant.common_part(resource).is_some())
     }
 
@@ -363,20 +363,20 @@ impl Permissions {
         }
     }
 
-    pub fn check(&self, action: Action, resource: Resource<'_>) -> Result<(), StoreError> {
+    pub fn check(&self, action: Action, resource: Resource<'_>) -> Result<(), AccessRefusal> {
         if self.allows(action, resource) { Ok(()) } else { Err(self.refusal(action, resource.description())) }
     }
 
     /// One grant must contain all gRPC keys of `start..end`.
-    pub(crate) fn check_range(&self, action: Action, start: &[u8], end: &[u8]) -> Result<(), StoreError> {
+    pub fn check_range(&self, action: Action, start: &[u8], end: &[u8]) -> Result<(), AccessRefusal> {
         if self.has_grant(|grant| grant.includes(action) && grant.resource().contains_range(start, end)) {
             return Ok(());
         }
         Err(self.refusal(action, "all keys of this range"))
     }
 
-    pub(crate) fn refusal(&self, action: Action, what: &str) -> StoreError {
-        StoreError::NotGranted {
+    pub(crate) fn refusal(&self, action: Action, what: &str) -> AccessRefusal {
+        AccessRefusal::NotGranted {
             user: self.user().unwrap_or("(unidentified)").to_owned(),
             action,
             what: what.to_owned(),

@@ -20,13 +20,13 @@ pub use key_requests::KeyRequests;
 pub use keys::IssuerKeys;
 pub use sessions::{AccessKeyError, SessionError, SessionRequest, TemporaryCredentials};
 pub use tokens::{FETCHING_KEYS, Login, UNKNOWN_ISSUER, UNMAPPED_TOKEN};
-pub(super) use tokens::{TrustedIssuer, VerifiedTokens};
+pub(crate) use tokens::{TrustedIssuer, VerifiedTokens};
 
 #[derive(Clone, PartialEq, derive_more::Debug, Serialize, Deserialize)]
 #[debug("Issuer({name})")]
 pub struct Issuer {
     #[serde(with = "serde_bytes")]
-    pub(crate) id: [u8; 16],
+    pub id: [u8; 16],
     pub name: String,
     pub settings: IssuerSettings,
     pub keys: IssuerKeys,
@@ -51,20 +51,20 @@ pub struct IssuerSettings {
 pub struct SessionSecret {
     pub created_ms: u64,
     #[serde(with = "serde_bytes")]
-    pub(crate) bytes: [u8; 32],
+    pub bytes: [u8; 32],
 }
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Mapping {
     /// Temporary credentials contain this random id, so they end with their mapping.
     #[serde(with = "serde_bytes")]
-    pub(crate) id: [u8; 16],
+    pub id: [u8; 16],
     pub pattern: TokenPattern,
-    pub(crate) target: StoredTarget,
+    pub target: StoredTarget,
 }
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub(crate) enum StoredTarget {
+pub enum StoredTarget {
     /// The id of the user. A new user with the same name does not inherit the mapping.
     User(#[serde(with = "serde_bytes")] [u8; 16]),
     Roles(Roles),

@@ -11,16 +11,15 @@ use elastickv_types::key_spaces::{SHARING_RULES, tag_of};
 use parking_lot::RwLock;
 use tokio::sync::watch;
 
-use super::author::Author;
-use super::grants::Permissions;
-use super::identity::{AccessKey, ActiveUser, Identity};
-use super::issuers::{Issuer, KeyRequests, TrustedIssuer, VerifiedTokens};
-use super::sharing::SharingRules;
-use super::user::{StoredAccessKey, User, hash_token};
-use crate::error::StoreError;
+use crate::author::Author;
+use crate::grants::Permissions;
+use crate::identity::{AccessKey, ActiveUser, Identity};
+use crate::issuers::{Issuer, KeyRequests, TrustedIssuer, VerifiedTokens};
+use crate::sharing::SharingRules;
+use crate::user::{StoredAccessKey, User, hash_token};
 
-pub(crate) const ISSUER_TAG: u8 = b't';
-pub(crate) const USER_TAG: u8 = b'u';
+pub const ISSUER_TAG: u8 = b't';
+pub const USER_TAG: u8 = b'u';
 
 /// The copy of the users on this node.
 #[derive(derive_more::Debug)]
@@ -29,23 +28,24 @@ pub struct Users {
     table: RwLock<Arc<UserTable>>,
 
     changes: watch::Sender<()>,
-    pub(crate) key_requests: KeyRequests,
+    pub key_requests: KeyRequests,
 }
 
 /// All users at one version, with an index for each kind of credential.
-#[derive(Default)]
-pub(crate) struct UserTable {
+#[derive(Default, derive_more::Debug)]
+#[debug("UserTable")]
+pub struct UserTable {
     /// When the version row was written, or zero if it is missing. `None` until the users are loaded.
     pub version: Option<Timestamp>,
     by_name: BTreeMap<String, (User, Arc<ActiveUser>)>,
-    pub(super) by_id: HashMap<[u8; 16], Arc<ActiveUser>>,
+    pub(crate) by_id: HashMap<[u8; 16], Arc<ActiveUser>>,
     /// The values include the time of expiry.
     by_token: HashMap<[u8; 32], (Identity, u64)>,
     by_access_key: HashMap<String, (AccessKey, u64)>,
     has_damaged_row: bool,
     pub rules: Arc<SharingRules>,
-    pub(super) issuers: Vec<TrustedIssuer>,
-    pub(super) verified: VerifiedTokens,
+    pub(crate) issuers: Vec<TrustedIssuer>,
+    pub(crate) verified: VerifiedTokens,
 }
 
 /// The copy has no verified tokens.
@@ -101,9 +101,9 @@ impl UserTable {
         }
     }
 
-    /// Fails if a user is missing because its row cannot be decoded.
-    pub fn check_complete(&self) -> Result<(), StoreError> {
-        if self.has_damaged_row { Err(StoreError::undecodable("a user")) } else { Ok(()) }
+    /// False if a user is missing because its row cannot be decoded.
+    pub fn is_complete(&self) -> bool {
+        !self.has_damaged_row
     }
 
     /// A damaged row locks out only its own user. If it stopped the whole load, no revocation would take effect.
@@ -225,12 +225,12 @@ impl Users {
         self.table().users().filter_map(|user| Some((user.name.clone(), user.secrets.expires_ms?))).collect()
     }
 
-    pub(crate) fn rules(&self) -> Arc<SharingRules> {
+    pub fn rules(&self) -> Arc<SharingRules> {
         self.table.read().rules.clone()
     }
 
     /// The rules, if they mark any resource. Each read asks for this.
-    pub(super) fn rules_with_marks(&self) -> Option<Arc<SharingRules>> {
+    pub(crate) fn rules_with_marks(&self) -> Option<Arc<SharingRules>> {
         let rules = &self.table.read().rules;
         rules.journal.as_ref()?.has_marks().then(|| rules.clone())
     }
@@ -239,24 +239,24 @@ impl Users {
         self.table.read().by_name.len()
     }
 
-    pub(crate) fn table(&self) -> Arc<UserTable> {
+    pub fn table(&self) -> Arc<UserTable> {
         self.table.read().clone()
     }
 
-    pub(crate) fn replace(&self, table: Arc<UserTable>) {
+    pub fn replace(&self, table: Arc<UserTable>) {
         *self.table.write() = table;
         self.changes.send_replace(());
     }
 
     /// Changes the table of a draft. The first change copies it.
-    pub(crate) fn edit(&self, change: impl FnOnce(&mut UserTable)) {
+    pub fn edit(&self, change: impl FnOnce(&mut UserTable)) {
         let mut shared = self.table.write();
         let table = Arc::make_mut(&mut shared);
         change(table);
         table.verified = VerifiedTokens::default();
     }
 
-    pub(crate) async fn wait_until_loaded(&self) {
+    pub async fn wait_until_loaded(&self) {
         // The wait cannot fail, because `self` owns the sender.
         let _ = self.changes.subscribe().wait_for(|()| self.is_loaded()).await;
     }
@@ -269,8 +269,7 @@ impl Users {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::access::user::tests::shop;
-    use crate::error::ErrorKind;
+    use crate::user::tests::shop;
 
     #[test]
     fn an_author_loses_its_grants_only_by_evidence() {
@@ -298,10 +297,10 @@ mod tests {
     fn a_damaged_row_is_an_error_but_other_users_are_loaded() {
         let row = record::encode(&shop());
         let mut table = UserTable::default();
-        assert!(table.check_complete().is_ok());
+        assert!(table.is_complete());
         table.add_row(&row[1..], &UserTable::default());
         table.add_row(&row, &UserTable::default());
-        assert_eq!(table.check_complete().unwrap_err().kind(), ErrorKind::Damaged);
+        assert!(!table.is_complete());
         assert_eq!(Vec::from_iter(table.users()), [&shop()]);
     }
 }

@@ -6,12 +6,12 @@ use std::time::Duration;
 use elastickv_types::{KeySpan, Span, millis};
 use serde::{Deserialize, Serialize};
 
-use super::backlog::Backlog;
-use super::grants::{Grant, Resource, ResourceKind};
-use super::identity::Identity;
-use super::record::{CallRecord, Subject};
-use super::sharing::SharingRules;
+use crate::backlog::Backlog;
+use crate::grants::{Grant, Resource, ResourceKind};
+use crate::identity::Identity;
 use crate::privilege::Action;
+use crate::record::{CallRecord, Subject};
+use crate::sharing::SharingRules;
 
 const DAY_MS: u64 = 24 * 3600 * 1000;
 /// Each read is compared with the marks.
@@ -42,8 +42,8 @@ pub struct JournalChange {
 #[derive(derive_more::Debug)]
 #[debug("Marks")]
 pub struct Marks<'a> {
-    pub(super) rules: Arc<SharingRules>,
-    pub(super) backlog: &'a Backlog,
+    pub(crate) rules: Arc<SharingRules>,
+    pub(crate) backlog: &'a Backlog,
 }
 
 impl Default for JournalSettings {
@@ -76,7 +76,7 @@ impl JournalSettings {
         self.marks.iter().map(mark_text).collect()
     }
 
-    pub(super) fn has_marks(&self) -> bool {
+    pub(crate) fn has_marks(&self) -> bool {
         !self.marks.is_empty()
     }
 
@@ -124,7 +124,7 @@ impl Marks<'_> {
         }
     }
 
-    pub(crate) fn note_range(&self, identity: &Identity, keys: KeySpan<'_>) {
+    pub fn note_range(&self, identity: &Identity, keys: KeySpan<'_>) {
         for mark in self.all() {
             let Some(part) = mark.common_part(Resource::all(ResourceKind::Kv)) else { continue };
             let marked = if part.is_prefix { Span::with_prefix(part.name) } else { Span::of_key(part.name) };

@@ -7,7 +7,7 @@
 //! 3. *Grants.* The code that uses a key, table, queue or bucket checks the [`Permissions`] of the identity.
 //!
 //! The first two checks run on the node of the client. The third may run on a leader, because a script finds its keys
-//! only while it runs. This module reads no rows and calls no other member.
+//! only while it runs. This crate reads no rows and calls no other member. `store` loads the users, and writes the journal.
 
 mod audit;
 mod authenticator;
@@ -19,9 +19,10 @@ mod identity;
 mod issuers;
 mod journal_settings;
 mod limits;
+mod privilege;
 mod quotas;
 mod record;
-mod requester;
+mod refusal;
 mod sharing;
 mod user;
 mod write_budgets;
@@ -33,33 +34,26 @@ use std::sync::Arc;
 use elastickv_sys::random::Random;
 use tokio::sync::watch;
 
-use crate::privilege::Role;
-
 pub use audit::{AUDIT_TARGET, AuditLine, AuditedCall};
 pub use authenticator::{AuthenticationError, Authenticator, Credentials};
 pub use author::Author;
-pub use backlog::{Backlog, OpenEntry};
-pub(crate) use backlog::{Draft, DraftKind, IntentState};
-pub(crate) use directory::UserTable;
-pub use directory::Users;
-pub(crate) use directory::{ISSUER_TAG, USER_TAG};
+pub use backlog::{Backlog, Draft, DraftKind, IntentState, OpenEntry};
+pub use directory::{ISSUER_TAG, USER_TAG, UserTable, Users};
 pub use grants::{Grant, Permissions, Resource, ResourceKind, UNRESTRICTED};
 pub use identity::{AccessKey, ActiveUser, Identity};
-pub(crate) use issuers::StoredTarget;
 pub use issuers::{
     AccessKeyError, FETCHING_KEYS, Issuer, IssuerKeys, IssuerSettings, KeyRequests, Login, Mapping,
-    SessionError, SessionRequest, SessionSecret, TemporaryCredentials, TokenPattern, UNKNOWN_ISSUER,
-    UNMAPPED_TOKEN,
+    SessionError, SessionRequest, SessionSecret, StoredTarget, TemporaryCredentials, TokenPattern,
+    UNKNOWN_ISSUER, UNMAPPED_TOKEN,
 };
 pub use journal_settings::{JournalChange, JournalSettings, Marks};
 pub use limits::ConnectionSlot;
-pub(crate) use quotas::wait_for_budget;
-pub use quotas::{BytesByResource, Quotas};
+pub use privilege::{Action, Role, Roles};
+pub use quotas::{BytesByResource, Quotas, wait_for_budget};
 pub use record::{CallEffect, CallRecord, CallerRank, Record, RecordKind, Subject};
-pub use requester::Requester;
+pub use refusal::AccessRefusal;
 pub use sharing::{REDIS_CODE_RESOURCE, SharingChange, SharingRules, redis_databases};
-pub use user::{OldSecrets, User, UserLimits, UserSecrets};
-pub(crate) use user::{StoredAccessKey, TOKEN_PREFIX, hash_token};
+pub use user::{OldSecrets, StoredAccessKey, TOKEN_PREFIX, User, UserLimits, UserSecrets, hash_token};
 pub use write_budgets::{Payer, ResourceKeys};
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -77,7 +71,7 @@ pub struct AccessControl {
 }
 
 impl AccessControl {
-    pub(crate) fn new(authenticator: Arc<dyn Authenticator>) -> Self {
+    pub fn new(authenticator: Arc<dyn Authenticator>) -> Self {
         Self { authenticator }
     }
 
@@ -154,7 +148,7 @@ impl AccessControl {
     }
 
     /// Identifies a client, and checks that it has all roles in `needs`. Refusals and privileged calls are written to
-    /// the audit log, under the name `call`. An adapter must call this before it runs a [`crate::Procedure`].
+    /// the audit log, under the name `call`. An adapter must call this before it runs a procedure.
     pub fn authorize(
         &self,
         credentials: &Credentials,

@@ -7,8 +7,8 @@ use elastickv_sys::token_bucket;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::identity::Identity;
-use crate::error::StoreError;
+use crate::identity::Identity;
+use crate::refusal::AccessRefusal;
 
 /// After a pause, a user can send the requests of this much time at once.
 const BURST: Duration = Duration::from_secs(1);
@@ -18,17 +18,17 @@ const BURST: Duration = Duration::from_secs(1);
 pub struct ConnectionSlot {
     claimed: Mutex<Option<Arc<()>>>,
     /// The last actor whose login is recorded.
-    pub(super) actor: Mutex<String>,
+    pub(crate) actor: Mutex<String>,
 }
 
 impl ConnectionSlot {
     /// Checks both limits, for a protocol whose clients retry a refused request.
-    pub fn admit(&self, identity: &Identity) -> Result<(), StoreError> {
+    pub fn admit(&self, identity: &Identity) -> Result<(), AccessRefusal> {
         self.claim(identity)?;
         identity.admit_request().map_err(|(_, error)| error)
     }
 
-    pub fn claim(&self, identity: &Identity) -> Result<(), StoreError> {
+    pub fn claim(&self, identity: &Identity) -> Result<(), AccessRefusal> {
         let mut claimed = self.claimed.lock();
         let Identity::User(user) = identity else {
             *claimed = None;
@@ -43,7 +43,11 @@ impl ConnectionSlot {
         if let Some(limit) = user.limits.connections
             && connections > limit.get() as usize
         {
-            return Err(StoreError::UserLimit { user: user.name.clone(), limit, unit: "connections".into() });
+            return Err(AccessRefusal::UserLimit {
+                user: user.name.clone(),
+                limit,
+                unit: "connections".into(),
+            });
         }
         *claimed = Some(slot);
         Ok(())
@@ -52,13 +56,13 @@ impl ConnectionSlot {
 
 impl Identity {
     /// Counts a request. If the rate limit is reached, returns the time until the next request is allowed.
-    pub fn admit_request(&self) -> Result<(), (Duration, StoreError)> {
+    pub fn admit_request(&self) -> Result<(), (Duration, AccessRefusal)> {
         let Self::User(user) = self else { return Ok(()) };
         let Some(limit) = user.limits.requests_per_second else { return Ok(()) };
         let cost = token_bucket::cost(1, limit.into());
         user.usage.requests.lock().try_take(cost, BURST, Instant::now()).map_err(|pause| {
             let unit = "requests per second".into();
-            (pause, StoreError::UserLimit { user: user.name.clone(), limit, unit })
+            (pause, AccessRefusal::UserLimit { user: user.name.clone(), limit, unit })
         })
     }
 }
@@ -68,7 +72,7 @@ mod tests {
     use std::num::NonZeroU32;
 
     use super::*;
-    use crate::access::{ActiveUser, UserLimits};
+    use crate::{ActiveUser, UserLimits};
 
     fn limited(connections: u32, rate: u32) -> Identity {
         let limits = UserLimits {

@@ -10,9 +10,9 @@ use tokio::sync::watch;
 
 use super::sessions::SessionClaims;
 use super::*;
-use crate::access::user::tests::shop;
-use crate::access::{User, UserTable, Users};
 use crate::privilege::Role;
+use crate::user::tests::shop;
+use crate::{User, UserTable, Users};
 
 const NOW_MS: u64 = 1_000_000;
 

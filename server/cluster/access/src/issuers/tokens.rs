@@ -10,11 +10,11 @@ use serde_json::Value;
 
 use super::keys::VerifyingKey;
 use super::{Issuer, Mapping, StoredTarget};
-use crate::access::authenticator::AuthenticationError;
-use crate::access::directory::{UserTable, Users};
-use crate::access::identity::{ActiveUser, Identity};
-use crate::access::user::hash_token;
+use crate::authenticator::AuthenticationError;
+use crate::directory::{UserTable, Users};
+use crate::identity::{ActiveUser, Identity};
 use crate::privilege::Roles;
+use crate::user::hash_token;
 
 // The causes of an `AuthenticationError` that a protocol treats in a special way.
 pub const UNMAPPED_TOKEN: &str = "UnmappedToken";
@@ -51,7 +51,7 @@ impl Login {
 }
 
 /// An issuer with its decoded keys.
-pub(in crate::access) struct TrustedIssuer {
+pub(crate) struct TrustedIssuer {
     pub record: Issuer,
     keys: Vec<VerifyingKey>,
 }
@@ -73,7 +73,7 @@ impl TrustedIssuer {
 /// The identities and the ends of recent tokens, by their hashes. Without this cache, each request would verify a
 /// signature. It belongs to one table, so every change of a user or an issuer clears it.
 #[derive(Default)]
-pub(in crate::access) struct VerifiedTokens(Mutex<HashMap<[u8; 32], (Identity, u64)>>);
+pub(crate) struct VerifiedTokens(Mutex<HashMap<[u8; 32], (Identity, u64)>>);
 
 /// A valid token that matches at least one mapping.
 pub(super) struct MappedToken<'a> {
@@ -234,11 +234,11 @@ impl UserTable {
     }
 
     /// A mapping ends with its user.
-    pub(crate) fn has_target(&self, mapping: &Mapping) -> bool {
+    pub fn has_target(&self, mapping: &Mapping) -> bool {
         matches!(mapping.target, StoredTarget::Roles(_)) || self.user_of(mapping).is_some()
     }
 
-    pub(crate) fn user_of(&self, mapping: &Mapping) -> Option<&Arc<ActiveUser>> {
+    pub fn user_of(&self, mapping: &Mapping) -> Option<&Arc<ActiveUser>> {
         match &mapping.target {
             StoredTarget::User(id) => self.by_id.get(id),
             StoredTarget::Roles(_) => None,

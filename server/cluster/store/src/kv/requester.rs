@@ -6,16 +6,14 @@
 //! The node of the client applies this rule. Members trust the requests that they forward to each other.
 
 use bytes::Bytes;
+use elastickv_access::{Action, Identity, Resource, ResourceKind};
 use elastickv_fsm::ReadSet;
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_txn::LimitError;
 use elastickv_types::KeySpan;
 use elastickv_types::key_spaces::RESERVED_PREFIX;
 
-use super::grants::{Resource, ResourceKind};
-use super::identity::Identity;
 use crate::error::StoreError;
-use crate::privilege::Action;
 
 const CLIENT_KEYS: KeySpan<'static> = KeySpan { start: &[], end: RESERVED_PREFIX };
 
@@ -52,18 +50,18 @@ impl Requester<'_> {
     ) -> Result<(), StoreError> {
         keys.into_iter().try_for_each(|key| {
             self.check_unreserved(key.as_ref())?;
-            self.identity.permissions().check(action, Resource::named(ResourceKind::Kv, key.as_ref()))
+            Ok(self.identity.permissions().check(action, Resource::named(ResourceKind::Kv, key.as_ref()))?)
         })
     }
 
     fn check_range(self, action: Action, start: &[u8], end: &[u8]) -> Result<(), StoreError> {
         self.check_unreserved(start)?;
-        self.identity.permissions().check_range(action, start, end)
+        Ok(self.identity.permissions().check_range(action, start, end)?)
     }
 
     /// A locking transaction is named by its start timestamp, which another client can guess.
     pub(crate) fn check_may_lock(self) -> Result<(), StoreError> {
-        self.identity.permissions().check(Action::Write, Resource::all(ResourceKind::Kv))
+        Ok(self.identity.permissions().check(Action::Write, Resource::all(ResourceKind::Kv))?)
     }
 
     /// Checks a range, and returns the end that applies to this requester.

@@ -46,7 +46,7 @@ pub struct ResourceKeys {
 pub struct Payer(u64);
 
 impl Payer {
-    pub(crate) fn named(user: &str) -> Self {
+    pub fn named(user: &str) -> Self {
         Self(BuildHasherDefault::<DefaultHasher>::new().hash_one(user))
     }
 }

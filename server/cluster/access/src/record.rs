@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use elastickv_types::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::identity::Identity;
+use crate::identity::Identity;
 
 /// This is enough for a user with the highest number of grants.
 const MAX_SUBJECT_BYTES: usize = 48 << 10;
@@ -78,7 +78,7 @@ pub struct Record {
     pub kind: RecordKind,
 }
 
-pub(super) fn shortened(text: &str, limit: usize) -> String {
+pub(crate) fn shortened(text: &str, limit: usize) -> String {
     match text.split_at(text.floor_char_boundary(limit)) {
         (all, "") => all.to_owned(),
         (start, _) => format!("{start}…"),
@@ -144,7 +144,7 @@ impl CallRecord {
         Self::of_stranger("cluster", None, action).about(&subject.into())
     }
 
-    pub(super) fn of_stranger(actor: &str, address: Option<SocketAddr>, call: &str) -> Self {
+    pub(crate) fn of_stranger(actor: &str, address: Option<SocketAddr>, call: &str) -> Self {
         // The path of an RPC loses its package.
         let call = call.trim_start_matches('/').trim_start_matches("elastickv.v1.");
         Self {

@@ -8,11 +8,11 @@ use elastickv_types::millis;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteArray;
 
-use super::grants::Grant;
+use crate::grants::Grant;
 use crate::privilege::Roles;
 
 /// Lets secret scanners recognize a token.
-pub(crate) const TOKEN_PREFIX: &str = "ekv_";
+pub const TOKEN_PREFIX: &str = "ekv_";
 const REMEMBERED_SECRETS: usize = 16;
 
 #[derive(Clone, PartialEq, derive_more::Debug, Serialize, Deserialize)]
@@ -20,7 +20,7 @@ const REMEMBERED_SECRETS: usize = 16;
 pub struct User {
     /// The key of the row contains this random id, because keys are not encrypted.
     #[serde(with = "serde_bytes")]
-    pub(crate) id: [u8; 16],
+    pub id: [u8; 16],
     pub name: String,
     pub roles: Roles,
     pub grants: Vec<Grant>,
@@ -33,7 +33,7 @@ pub struct User {
     /// A script of this user could not be stopped. A new grant for scripts ends the suspension.
     pub are_scripts_suspended: bool,
     /// The hashes of the last replaced tokens and secret access keys, newest first.
-    pub(crate) replaced_secrets: Vec<ByteArray<32>>,
+    pub replaced_secrets: Vec<ByteArray<32>>,
 }
 
 impl User {
@@ -50,30 +50,30 @@ impl User {
     }
 
     /// The replaced secrets stay valid for `keep_old`, but not beyond their own end.
-    pub(crate) fn replace_secrets(&mut self, new: UserSecrets, now_ms: u64, keep_old: Duration) {
+    pub fn replace_secrets(&mut self, new: UserSecrets, now_ms: u64, keep_old: Duration) {
         let replaced = std::mem::replace(&mut self.secrets, new);
         let expires_ms = now_ms.saturating_add(millis(keep_old)).min(replaced.expires_ms.unwrap_or(u64::MAX));
         self.old_secrets = (!keep_old.is_zero()).then_some(OldSecrets { secrets: replaced, expires_ms });
     }
 
     /// Remembers the secrets that `new` replaces, so that an old settings file cannot bring them back.
-    pub(crate) fn remember_replaced(&mut self, new: &UserSecrets) {
+    pub fn remember_replaced(&mut self, new: &UserSecrets) {
         let pairs = self.secrets.hashes().zip(new.hashes());
         let replaced = pairs.filter(|(old, new)| old != new).map(|(old, _)| ByteArray::new(old));
         let earlier = std::mem::take(&mut self.replaced_secrets);
         self.replaced_secrets = replaced.chain(earlier).take(REMEMBERED_SECRETS).collect();
     }
 
-    pub(crate) fn has_replaced(&self, secret: &str) -> bool {
+    pub fn has_replaced(&self, secret: &str) -> bool {
         self.replaced_secrets.iter().any(|hash| **hash == hash_token(secret))
     }
 
     /// A user without a token has this in place of a hash. It is unique, and no known text has this hash.
-    pub(crate) fn hash_of_no_token(&self) -> [u8; 32] {
+    pub fn hash_of_no_token(&self) -> [u8; 32] {
         std::array::from_fn(|position| self.id.get(position).copied().unwrap_or(0))
     }
 
-    pub(crate) fn can_log_in(&self, now_ms: u64) -> bool {
+    pub fn can_log_in(&self, now_ms: u64) -> bool {
         self.accepts_certificate || self.secrets_with_ends().any(|(_, end_ms)| now_ms < end_ms)
     }
 }
@@ -84,8 +84,8 @@ pub struct UserSecrets {
     pub created_ms: u64,
     /// A token is long and random, so no slow hash is needed.
     #[serde(with = "serde_bytes")]
-    pub(crate) token_hash: [u8; 32],
-    pub(crate) access_key: Option<StoredAccessKey>,
+    pub token_hash: [u8; 32],
+    pub access_key: Option<StoredAccessKey>,
     /// The end of the token and of the access key.
     pub expires_ms: Option<u64>,
 }
@@ -93,13 +93,14 @@ pub struct UserSecrets {
 /// The secrets before the last rotation. They stay valid for a while, so that clients can switch without downtime.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct OldSecrets {
-    pub(crate) secrets: UserSecrets,
+    pub secrets: UserSecrets,
     /// Unix time in milliseconds.
     pub expires_ms: u64,
 }
 
-#[derive(Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct StoredAccessKey {
+#[derive(Clone, PartialEq, derive_more::Debug, Serialize, Deserialize)]
+#[debug("StoredAccessKey")]
+pub struct StoredAccessKey {
     pub id: String,
     /// A hash would not be enough, because a node needs the secret itself to check a signature.
     pub secret: String,
@@ -111,7 +112,7 @@ pub struct UserLimits {
     pub requests_per_second: Option<NonZeroU32>,
 }
 
-pub(crate) fn hash_token(token: &str) -> [u8; 32] {
+pub fn hash_token(token: &str) -> [u8; 32] {
     let mut hash = [0; 32];
     hash.copy_from_slice(digest::digest(&digest::SHA256, token.as_bytes()).as_ref());
     hash
@@ -124,7 +125,7 @@ impl UserSecrets {
     }
 
     /// Zero if the secrets have no end.
-    pub(crate) fn lifetime(&self) -> Duration {
+    pub fn lifetime(&self) -> Duration {
         Duration::from_millis(self.expires_ms.map_or(0, |end_ms| end_ms.saturating_sub(self.created_ms)))
     }
 
@@ -134,7 +135,7 @@ impl UserSecrets {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub(crate) mod tests {
     use elastickv_fsm::record::assert_format;
 
     use super::*;

@@ -12,9 +12,9 @@ use serde::{Deserialize, Serialize};
 
 use super::tokens::Login;
 use super::{Issuer, SessionSecret};
-use crate::access::authenticator::AuthenticationError;
-use crate::access::directory::Users;
-use crate::access::identity::{AccessKey, ActiveUser, Identity};
+use crate::authenticator::AuthenticationError;
+use crate::directory::Users;
+use crate::identity::{AccessKey, ActiveUser, Identity};
 
 /// The ids of the keys of users begin with `EK`.
 const KEY_ID_PREFIX: &str = "ES";

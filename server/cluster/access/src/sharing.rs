@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::grants::{REDIS_DATABASES, Resource, ResourceKind};
-use super::journal_settings::{JournalChange, JournalSettings};
+use crate::grants::{REDIS_DATABASES, Resource, ResourceKind};
+use crate::journal_settings::{JournalChange, JournalSettings};
 
 /// Each write is compared with the quotas.
 const MAX_QUOTAS: usize = 1000;
@@ -54,7 +54,7 @@ impl SharingRules {
             .filter_map(|text| Some((text.as_str(), text.strip_prefix("kv:")?.strip_suffix('*')?)))
     }
 
-    pub(crate) fn apply(&mut self, change: &SharingChange) -> Result<(), String> {
+    pub fn apply(&mut self, change: &SharingChange) -> Result<(), String> {
         match change {
             SharingChange::PublicData(is_allowed) => self.allows_public_data = Some(*is_allowed),
             SharingChange::SetQuota(resource, limit) => {

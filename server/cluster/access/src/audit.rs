@@ -3,9 +3,9 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use super::authenticator::Authenticator;
-use super::backlog::OpenEntry;
-use super::record::{CallRecord, CallerRank, Subject};
+use crate::authenticator::Authenticator;
+use crate::backlog::OpenEntry;
+use crate::record::{CallRecord, CallerRank, Subject};
 
 /// The log target of audit lines. They are written at any log level.
 pub const AUDIT_TARGET: &str = "audit";
@@ -70,18 +70,18 @@ impl AuditLine<'_> {
 /// A running call that gets exactly one line, after its outcome. If this value is dropped earlier, for example because
 /// the client has left, the line says that the outcome is unknown.
 ///
-/// The journal summarizes the call, unless [`crate::Journal::announce`] has given it an entry.
+/// The journal summarizes the call, unless `Journal::announce` in `store` has given it an entry.
 #[derive(Debug)]
 #[must_use]
 pub struct AuditedCall {
-    pub(super) authenticator: Arc<dyn Authenticator>,
-    pub(super) address: Option<SocketAddr>,
+    pub(crate) authenticator: Arc<dyn Authenticator>,
+    pub(crate) address: Option<SocketAddr>,
     /// It has no subject yet.
-    pub(super) call: CallRecord,
-    pub(super) subject: Subject,
-    pub(crate) rank: CallerRank,
-    pub(crate) entry: Option<OpenEntry>,
-    pub(super) is_logged: bool,
+    pub(crate) call: CallRecord,
+    pub(crate) subject: Subject,
+    pub rank: CallerRank,
+    pub entry: Option<OpenEntry>,
+    pub(crate) is_logged: bool,
 }
 
 impl AuditedCall {
@@ -89,7 +89,7 @@ impl AuditedCall {
         self.subject = std::mem::take(&mut self.subject).and(more);
     }
 
-    pub(crate) fn record(&self) -> CallRecord {
+    pub fn record(&self) -> CallRecord {
         self.call.clone().about(&self.subject)
     }
 

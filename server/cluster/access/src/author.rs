@@ -12,10 +12,10 @@ use serde::{Deserialize, Serialize};
 pub struct Author {
     /// A later user with the same name has another id.
     #[serde(with = "serde_bytes")]
-    pub(super) id: [u8; 16],
+    pub(crate) id: [u8; 16],
     pub name: String,
     /// The version of the users that has allowed the request. An older copy of the users cannot show a revocation.
-    pub(super) users_version: Timestamp,
+    pub(crate) users_version: Timestamp,
 }
 
 #[cfg(test)]

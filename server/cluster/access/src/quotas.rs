@@ -3,7 +3,7 @@
 //! A write reads no usage and changes no counter in the store. The leader of the control group measures the resources in
 //! the background, and tells each node which ones are full. In return, it learns which ones are being written.
 //!
-//! A quota limits the current rows. The old versions are limited by the [write budget](super::write_budgets).
+//! A quota limits the current rows. The old versions are limited by the [write budget](crate::write_budgets).
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Display;
@@ -16,10 +16,9 @@ use elastickv_sys::safety_rules::SafetyRule;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
-use super::authenticator::Authenticator;
-use super::write_budgets::{BudgetAccount, BudgetTerms, Payer, ResourceKeys, WriteBudgets, WrittenBytes};
-use crate::error::StoreError;
-use crate::node::HostNode;
+use crate::authenticator::Authenticator;
+use crate::refusal::AccessRefusal;
+use crate::write_budgets::{BudgetAccount, BudgetTerms, Payer, ResourceKeys, WriteBudgets, WrittenBytes};
 
 /// Further resources wait for their routine measurement.
 const MAX_WRITTEN_RESOURCES: usize = 10_000;
@@ -34,7 +33,8 @@ pub type BytesByResource = BTreeMap<String, u64>;
 #[debug("Quotas")]
 pub struct Quotas {
     authenticator: Arc<dyn Authenticator>,
-    node: Arc<dyn HostNode>,
+    /// The free bytes of the disk above its reserve.
+    disk_room: Box<dyn Fn() -> u64 + Send + Sync>,
     state: Mutex<QuotaState>,
     budgets: Mutex<WriteBudgets>,
 }
@@ -48,23 +48,23 @@ struct QuotaState {
 }
 
 impl QuotaState {
-    fn check(&self, resource: &str, limit: u64, factor: u64) -> Result<(), StoreError> {
+    fn check(&self, resource: &str, limit: u64, factor: u64) -> Result<(), AccessRefusal> {
         let is_full = self.full.get(resource).is_some_and(|used| *used >= limit.saturating_mul(factor));
-        if is_full { Err(StoreError::QuotaExceeded { limit }) } else { Ok(()) }
+        if is_full { Err(AccessRefusal::QuotaExceeded { limit }) } else { Ok(()) }
     }
 }
 
 impl Quotas {
-    pub(crate) fn new(
+    pub fn new(
         authenticator: Arc<dyn Authenticator>,
-        node: Arc<dyn HostNode>,
+        disk_room: impl Fn() -> u64 + Send + Sync + 'static,
         retention: Duration,
     ) -> Arc<Self> {
         let budgets = Mutex::new(WriteBudgets::new(retention));
-        Arc::new(Self { authenticator, node, state: Mutex::default(), budgets })
+        Arc::new(Self { authenticator, disk_room: Box::new(disk_room), state: Mutex::default(), budgets })
     }
 
-    pub(crate) fn authenticator(&self) -> &dyn Authenticator {
+    pub fn authenticator(&self) -> &dyn Authenticator {
         &*self.authenticator
     }
 
@@ -73,12 +73,12 @@ impl Quotas {
     }
 
     /// Checks a write that adds about `bytes` to a resource.
-    pub fn admit(&self, resource: impl Display, bytes: usize) -> Result<(), StoreError> {
+    pub fn admit(&self, resource: impl Display, bytes: usize) -> Result<(), AccessRefusal> {
         self.admit_up_to(1, resource, bytes)
     }
 
     /// Checks a write that a consumer needs in order to free a full resource, but that can also add data.
-    pub fn admit_consumer(&self, resource: impl Display, bytes: usize) -> Result<(), StoreError> {
+    pub fn admit_consumer(&self, resource: impl Display, bytes: usize) -> Result<(), AccessRefusal> {
         self.admit_up_to(CONSUMER_QUOTA_FACTOR, resource, bytes)
     }
 
@@ -86,7 +86,7 @@ impl Quotas {
         self.authenticator.users().rules().quota_of(resource).is_some()
     }
 
-    fn admit_up_to(&self, factor: u64, resource: impl Display, bytes: usize) -> Result<(), StoreError> {
+    fn admit_up_to(&self, factor: u64, resource: impl Display, bytes: usize) -> Result<(), AccessRefusal> {
         let rules = self.authenticator.users().rules();
         if rules.quotas.is_empty() || SafetyRule::Quotas.is_disabled() {
             return Ok(());
@@ -105,7 +105,7 @@ impl Quotas {
 
     /// Checks the mutations of a gRPC client. A key counts for all its prefixes that have a quota. Returns how long the
     /// client must wait.
-    pub(crate) fn admit_keys(&self, mutations: &Mutations) -> Result<Duration, StoreError> {
+    pub fn admit_keys(&self, mutations: &Mutations) -> Result<Duration, AccessRefusal> {
         let mut pause = Duration::ZERO;
         for (resource, prefix) in self.authenticator.users().rules().key_prefixes() {
             let own = || mutations.iter().filter(|mutation| mutation.key().starts_with(prefix.as_bytes()));
@@ -129,7 +129,7 @@ impl Quotas {
     }
 
     /// The preview of [`Self::admit_keys`]. It counts no bytes, and spends no budget.
-    pub(crate) fn check_keys(&self, mutations: &Mutations) -> Result<(), StoreError> {
+    pub fn check_keys(&self, mutations: &Mutations) -> Result<(), AccessRefusal> {
         let rules = self.authenticator.users().rules();
         for (resource, prefix) in rules.key_prefixes() {
             let mut puts = mutations.iter().filter(|mutation| matches!(mutation, Mutation::Put { .. }));
@@ -143,7 +143,7 @@ impl Quotas {
     }
 
     /// Checks a row that does not pass through the executor, and waits if its resource writes too fast.
-    pub async fn admit_row(&self, resource: &str, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
+    pub async fn admit_row(&self, resource: &str, key: &[u8], value: &[u8]) -> Result<(), AccessRefusal> {
         self.admit(resource, value.len())?;
         let mut written = WrittenBytes::default();
         written.add_row(key, Some(value.len()));
@@ -152,11 +152,11 @@ impl Quotas {
     }
 
     /// Charges the rows of a request of an adapter to their write budgets. Returns how long the client must wait.
-    pub(crate) fn spend_for_rows<'a>(
+    pub fn spend_for_rows<'a>(
         &self,
         rows: impl Iterator<Item = (&'a Bytes, Option<usize>)>,
         payer: Option<Payer>,
-    ) -> Result<Duration, StoreError> {
+    ) -> Result<Duration, AccessRefusal> {
         if !self.are_in_use() {
             return Ok(Duration::ZERO);
         }
@@ -172,8 +172,8 @@ impl Quotas {
         pauses.try_fold(Duration::ZERO, |longest, pause| Ok(longest.max(pause?)))
     }
 
-    fn spend(&self, account: BudgetAccount, written: WrittenBytes) -> Result<Duration, StoreError> {
-        let mut terms = BudgetTerms { quota: 0, is_full: false, room: self.node.disk_room() };
+    fn spend(&self, account: BudgetAccount, written: WrittenBytes) -> Result<Duration, AccessRefusal> {
+        let mut terms = BudgetTerms { quota: 0, is_full: false, room: (self.disk_room)() };
         if let BudgetAccount::Resource(resource) = &account {
             let rules = self.authenticator.users().rules();
             let Some((_, quota)) = rules.quota_of(resource) else { return Ok(Duration::ZERO) };
@@ -185,7 +185,7 @@ impl Quotas {
             return Ok(Duration::ZERO);
         }
         let pause = self.budgets.lock().spend(account, written, terms, Instant::now());
-        pause.ok_or(StoreError::WriteBudgetExceeded)
+        pause.ok_or(AccessRefusal::WriteBudgetExceeded)
     }
 
     /// Replaces the list of the resources of the adapters that have a quota.
@@ -206,7 +206,7 @@ impl Quotas {
 }
 
 /// Most writes have no pause, and should not wait for the next tick of the timer.
-pub(crate) async fn wait_for_budget(pause: Duration) {
+pub async fn wait_for_budget(pause: Duration) {
     if !pause.is_zero() {
         Box::pin(sleep(pause)).await;
     }

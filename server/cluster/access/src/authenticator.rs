@@ -6,10 +6,10 @@ use std::sync::Arc;
 use elastickv_tls::PresentedCertificate;
 use tokio::sync::watch;
 
-use super::backlog::Backlog;
-use super::directory::Users;
-use super::identity::{AccessKey, Identity};
-use super::issuers::AccessKeyError;
+use crate::backlog::Backlog;
+use crate::directory::Users;
+use crate::identity::{AccessKey, Identity};
+use crate::issuers::AccessKeyError;
 
 /// What a client has presented. A token takes precedence over a certificate.
 #[derive(Clone, Default, derive_more::Debug)]

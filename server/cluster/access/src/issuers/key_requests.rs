@@ -29,7 +29,7 @@ impl RequestState {
 
 impl KeyRequests {
     /// Returns false if the node has just fetched the keys.
-    pub(in crate::access) fn request(&self) -> bool {
+    pub(crate) fn request(&self) -> bool {
         let mut is_accepted = true;
         self.0.send_if_modified(|state| match *state {
             RequestState::Open => false,
@@ -45,7 +45,7 @@ impl KeyRequests {
         is_accepted
     }
 
-    pub(in crate::access) async fn wait_until_served(&self) {
+    pub(crate) async fn wait_until_served(&self) {
         let mut state = self.0.subscribe();
         let _ = tokio::time::timeout(MAX_WAIT, state.wait_for(|state| !state.is_open())).await;
     }

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout_at};
 
-use super::record::{CallEffect, CallRecord, RecordKind, shortened};
+use crate::record::{CallEffect, CallRecord, RecordKind, shortened};
 
 const SUMMARY_PERIOD: Duration = Duration::from_secs(60);
 /// Administrators and the cluster may queue twice as many records, so users cannot displace them.
@@ -27,7 +27,7 @@ const NOT_EXECUTED: &str = "NotExecuted";
 const OUTCOME_UNKNOWN: &str = "OutcomeUnknown";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum IntentState {
+pub enum IntentState {
     Waiting,
     /// The call goes on without its entry.
     Deferred,
@@ -39,7 +39,7 @@ pub(crate) enum IntentState {
 pub(crate) type IntentTicket = watch::Sender<IntentState>;
 
 #[derive(Debug)]
-pub(crate) enum DraftKind {
+pub enum DraftKind {
     Intent { ticket: IntentTicket, effect: CallEffect },
     Outcome { ticket: Option<IntentTicket>, result: String },
     Summary { result: String, count: u64 },
@@ -47,7 +47,7 @@ pub(crate) enum DraftKind {
 
 /// A record before it has a time and a node.
 #[derive(Debug)]
-pub(crate) struct Draft {
+pub struct Draft {
     pub at: Instant,
     pub call: CallRecord,
     /// The caller is neither an administrator nor the cluster.
@@ -90,9 +90,9 @@ struct SummaryKey {
 #[must_use]
 pub struct OpenEntry {
     backlog: Arc<Backlog>,
-    pub(super) call: CallRecord,
+    pub(crate) call: CallRecord,
     is_limited: bool,
-    pub(crate) ticket: IntentTicket,
+    pub ticket: IntentTicket,
     /// `None` until the call may take effect.
     result: Option<String>,
 }
@@ -222,18 +222,18 @@ impl Backlog {
     }
 
     /// The number of marks is limited, so a user cannot hide such a read behind other calls.
-    pub(super) fn summarize_marked(&self, call: CallRecord) {
+    pub(crate) fn summarize_marked(&self, call: CallRecord) {
         self.state.lock().count(call, "Accepted", |_, _| {});
         self.added.notify_one();
     }
 
     /// Records something that has already happened.
-    pub(crate) fn add_event(&self, call: CallRecord, result: &str) {
+    pub fn add_event(&self, call: CallRecord, result: &str) {
         self.push(Draft::new(call, false, DraftKind::Outcome { ticket: None, result: result.to_owned() }));
     }
 
     /// Returns `None` if the queue is full.
-    pub(crate) fn add_intent(
+    pub fn add_intent(
         self: &Arc<Self>,
         call: CallRecord,
         is_limited: bool,
@@ -266,7 +266,7 @@ impl Backlog {
     }
 
     /// Waits for records. Call it again only after the last batch is written.
-    pub(crate) async fn next_batch(&self) -> Vec<Draft> {
+    pub async fn next_batch(&self) -> Vec<Draft> {
         loop {
             let (batch, period_end) = {
                 let mut state = self.state.lock();
@@ -282,7 +282,7 @@ impl Backlog {
         }
     }
 
-    pub(crate) fn end_period(&self) {
+    pub fn end_period(&self) {
         if let Some(end) = &mut self.state.lock().period_end {
             *end = Instant::now();
         }
@@ -290,7 +290,7 @@ impl Backlog {
     }
 
     /// Whether all records are written, except for the summaries of a running period.
-    pub(crate) fn is_written(&self) -> bool {
+    pub fn is_written(&self) -> bool {
         let state = self.state.lock();
         let is_due = state.period_end.is_some_and(|end| end <= Instant::now());
         state.queue.is_empty() && state.summaries.is_empty() && !state.is_writing && !is_due
@@ -299,7 +299,7 @@ impl Backlog {
 
 impl OpenEntry {
     /// From now on, the call may take effect.
-    pub(crate) fn proceed(mut self) -> Self {
+    pub fn proceed(mut self) -> Self {
         self.ticket.send_if_modified(|state| {
             if *state == IntentState::Waiting {
                 *state = IntentState::Deferred;
@@ -329,7 +329,7 @@ impl Drop for OpenEntry {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::access::Subject;
+    use crate::Subject;
 
     fn call(user: &str, name: &str) -> CallRecord {
         CallRecord { actor: user.into(), user: user.into(), call: name.into(), ..CallRecord::default() }

@@ -13,13 +13,13 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
-use super::author::Author;
-use super::grants::{NO_PERMISSIONS, Permissions, UNRESTRICTED};
-use super::issuers::Login;
-use super::record::CallerRank;
-use super::user::UserLimits;
-use crate::error::StoreError;
+use crate::author::Author;
+use crate::grants::{NO_PERMISSIONS, Permissions, UNRESTRICTED};
+use crate::issuers::Login;
 use crate::privilege::{Action, Role, Roles};
+use crate::record::CallerRank;
+use crate::refusal::AccessRefusal;
+use crate::user::UserLimits;
 
 #[derive(Clone, Debug, Default, derive_more::Display)]
 pub enum Identity {
@@ -67,9 +67,9 @@ pub struct ActiveUser {
     pub login: Option<Login>,
     pub(crate) roles: Roles,
     pub(crate) permissions: Permissions,
-    pub(crate) author: Author,
-    pub(super) limits: UserLimits,
-    pub(super) usage: Arc<UserUsage>,
+    pub author: Author,
+    pub(crate) limits: UserLimits,
+    pub(crate) usage: Arc<UserUsage>,
 }
 
 impl ActiveUser {
@@ -90,7 +90,7 @@ impl fmt::Display for ActiveUser {
 
 /// What a user consumes on this node. It survives changes of the user.
 #[derive(Default, Debug)]
-pub(super) struct UserUsage {
+pub(crate) struct UserUsage {
     /// Each connection of the user has a clone.
     pub connections: Arc<()>,
     pub requests: Mutex<TokenBucket<Instant>>,
@@ -140,14 +140,14 @@ impl Identity {
         }
     }
 
-    pub fn require(&self, needs: Role) -> Result<(), StoreError> {
+    pub fn require(&self, needs: Role) -> Result<(), AccessRefusal> {
         if self.has(needs) || SafetyRule::Roles.is_disabled() {
             return Ok(());
         }
         Err(match (self, needs) {
             (Identity::User(user), Role::Read) => user.permissions.refusal(Action::Read, "data"),
             (Identity::User(user), Role::Write) => user.permissions.refusal(Action::Write, "data"),
-            _ => StoreError::Denied { identity: self.to_string(), needs },
+            _ => AccessRefusal::Denied { identity: self.to_string(), needs },
         })
     }
 
