@@ -7,6 +7,7 @@ mod ledger;
 mod measure;
 mod resources;
 
+use std::mem::DropGuard;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -108,7 +109,7 @@ impl QuotaAccounting {
 
     async fn lead(self: Arc<Self>) {
         let control = self.store.groups().control();
-        let _clear = scopeguard::guard((), |()| *self.ledger.lock() = Ledger::default());
+        let _clear = DropGuard::new((), |()| *self.ledger.lock() = Ledger::default());
         while !self.store.quotas().are_in_use() {
             periodic::sleep(TICK).await;
         }

@@ -2,6 +2,7 @@
 //!
 //! One worker does both, because a deletion must directly follow the verification of a newer backup.
 
+use std::mem::DropGuard;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -69,7 +70,7 @@ impl Backups {
     pub(crate) async fn verify_and_expire(self: Arc<Self>) {
         self.wait_until_ready().await;
         let worker = self.worker("backup retention");
-        let _forget = scopeguard::guard((), |()| self.deletions.lock().clear());
+        let _forget = DropGuard::new((), |()| self.deletions.lock().clear());
         let mut changes = self.changes.subscribe();
         loop {
             changes.mark_unchanged();

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::collections::VecDeque;
+use std::mem::DropGuard;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -175,7 +176,7 @@ impl Backups {
     /// Fails unless `expected` is still the index of the last change.
     async fn propose_state(&self, expected: Option<LogIndex>, state: &BackupState) -> Result<()> {
         // The proposal may take effect even if it fails, or if the caller is cancelled.
-        let _announce = scopeguard::guard((), |()| self.changes.send_replace(()));
+        let _announce = DropGuard::new((), |()| self.changes.send_replace(()));
         let command =
             Command::Catalog(CatalogCommand::SaveBackups { expected, state: record::encode(state) });
         match self.store().groups().control().propose(&command).await.map_err(unavailable)? {

@@ -9,6 +9,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::future::ready;
+use std::mem::DropGuard;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -104,7 +105,7 @@ async fn sweep_regularly(service: &S3Service, group: &Group) {
     let grants = &group.handle().worker("S3 grants");
     // Only the node that measures the buckets may report them.
     let measurements = &service.settings.statistics.buckets;
-    let _clear = scopeguard::guard((), |()| measurements.lock().clear());
+    let _clear = DropGuard::new((), |()| measurements.lock().clear());
     loop {
         let began = Instant::now();
         let sweep = BucketSweep { service, worker, unavailable: Mutex::default() };

@@ -9,6 +9,7 @@
 
 use std::collections::HashSet;
 use std::future::ready;
+use std::mem::DropGuard;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -160,7 +161,7 @@ async fn delete_garbage(calls: &Calls, garbage: Garbage) -> Result<()> {
 async fn sweep_regularly(service: &SqsService, worker: &Worker, grants: &Worker) {
     // Only the node that measures the queues may report them.
     let measurements = &service.settings.measurements;
-    let _clear = scopeguard::guard((), |()| measurements.lock().clear());
+    let _clear = DropGuard::new((), |()| measurements.lock().clear());
     loop {
         let began = Instant::now();
         let sweep = QueueSweep { calls: &service.calls, worker, grants, unavailable: Mutex::default() };

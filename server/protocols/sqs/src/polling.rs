@@ -11,6 +11,7 @@
 //! which make their attempts concurrently.
 
 use std::collections::HashMap;
+use std::mem::DropGuard;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -122,7 +123,7 @@ impl Polls {
         let began = Instant::now();
         let mut interruption = pin!(interruption);
         let line = self.join(request.queue.id);
-        let _leave = scopeguard::guard(request.queue.id, |queue| self.leave(queue));
+        let _leave = DropGuard::new(request.queue.id, |queue| self.leave(queue));
 
         // While the line has a watch, the queue is empty. But a retry must still look for its earlier claims.
         let known_default = *line.default_wait_seconds.lock();

@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
+use std::mem::DropGuard;
 
 use anyhow::{Result, ensure};
 use elastickv_tests::dynamodb::simple_table;
@@ -54,7 +55,7 @@ async fn each_deleted_table_has_its_entry_although_nodes_are_killed() -> Result<
     let user = cluster.add_user("shop", "all=*")?;
     let (deleted, is_done) = (&Cell::new(0), &Cell::new(false));
     let kills = async {
-        let _done = scopeguard::guard((), |()| is_done.set(true));
+        let _done = DropGuard::new((), |()| is_done.set(true));
         for _ in 0..KILLS {
             let enough = deleted.get() + DELETIONS_BETWEEN_KILLS;
             wait::until_true("deletions", wait::TIMEOUT, async || deleted.get() >= enough).await?;

@@ -4,6 +4,7 @@ mod faults;
 mod tables;
 
 use std::io::{BufRead, BufReader};
+use std::mem::DropGuard;
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
@@ -170,8 +171,7 @@ async fn logins_refusals_exports_and_marked_reads_are_recorded() -> Result<()> {
     trial.run(&format!("audit configure --mark {}", marks.join(" --mark ")))?;
     let mut follower = trial.operator.command("audit list --follow --call Export -o ndjson", &[]).spawn()?;
     let mut followed = BufReader::new(follower.stdout.take().context("no pipe")?).lines();
-    let _stop =
-        scopeguard::guard(follower, |mut follower| drop(follower.kill().and_then(|()| follower.wait())));
+    let _stop = DropGuard::new(follower, |mut follower| drop(follower.kill().and_then(|()| follower.wait())));
 
     let mut dynamodb = user.dynamodb(0);
     dynamodb.create_table(simple_table("orders")).await?;

@@ -18,6 +18,7 @@ mod survey;
 mod tasks;
 
 use std::collections::BTreeSet;
+use std::mem::DropGuard;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -137,7 +138,7 @@ impl Balancer {
         let heartbeat = self.parts.control().config().heartbeat;
         let worker = self.parts.control().worker("balancer");
         let mut pause = heartbeat;
-        let _forget_term = scopeguard::guard((), |()| drop(self.leader.lock().take()));
+        let _forget_term = DropGuard::new((), |()| drop(self.leader.lock().take()));
         while !store.is_stopping() {
             // A change is usually followed by another one, so the rounds slow down gradually.
             pause = match tokio::time::timeout(pause, wake.notified()).await {

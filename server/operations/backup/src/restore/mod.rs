@@ -13,6 +13,7 @@ mod source;
 mod transfer;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem::DropGuard;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -136,7 +137,7 @@ impl Backups {
                 continue;
             };
             let job = self.jobs.of_restore(restore.job);
-            let forget = scopeguard::guard((), |()| self.jobs.remove(restore.job));
+            let forget = DropGuard::new((), |()| self.jobs.remove(restore.job));
             let has_changed = |state: BackupState| state.restore.is_none_or(|now| now.phase != restore.phase);
             let advanced = tokio::select! {
                 advanced = self.advance(&restore, &job.progress) => advanced,
@@ -153,7 +154,7 @@ impl Backups {
             match self.state().ok().and_then(|state| state.restore_outcome(restore.job)) {
                 Some(outcome) => job.finish(outcome.map(|outcome| self.restored(restore.job, outcome))),
                 // Only the end of the term removes a running job, so that a later term begins without its requests.
-                None => scopeguard::ScopeGuard::into_inner(forget),
+                None => DropGuard::dismiss(forget),
             }
         }
     }

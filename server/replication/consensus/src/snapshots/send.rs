@@ -4,6 +4,7 @@
 //! file is deleted. For this reason, old rows are completely erased only after such transfers have ended.
 
 use std::io;
+use std::mem::DropGuard;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
@@ -11,13 +12,12 @@ use bytes::Bytes;
 use elastickv_sys::files::{File, OpenMode};
 use elastickv_sys::task;
 use elastickv_types::LogIndex;
-use scopeguard::ScopeGuard;
 
 use super::key_version::control_position;
 use super::{CHUNK_BYTES, SnapshotError, SnapshotFile, SnapshotId, Snapshots};
 
 /// Closing a deleted snapshot frees its disk space, which can take seconds. This guard closes it in place.
-type OpenSnapshot = ScopeGuard<Arc<dyn File>, fn(Arc<dyn File>)>;
+type OpenSnapshot = DropGuard<Arc<dyn File>, fn(Arc<dyn File>)>;
 
 #[derive(Clone, Debug)]
 pub struct SnapshotBytes {
@@ -90,7 +90,7 @@ impl Snapshots {
         // Check again, after `track`, that this snapshot is still current. Otherwise the transfer of an old snapshot
         // could start just after a caller of `oldest_sent` has seen no such transfer.
         let still_current = self.current().as_ref().is_some_and(is_current);
-        let file: OpenSnapshot = scopeguard::guard(file, |file| task::in_place(|| drop(file)));
+        let file: OpenSnapshot = DropGuard::new(file, |file| task::in_place(|| drop(file)));
         Ok(still_current.then_some(SnapshotBytes { file: Arc::new(file), len: found.bytes }))
     }
 
