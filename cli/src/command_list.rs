@@ -96,7 +96,7 @@ impl Cli {
         // clap returns the help text as an error. Parse again in that case, so that the help omits the global options.
         let matches = matches.or_else(|_| documented(Self::command()).try_get_matches_from(line))?;
         let subcommands = successors(matches.subcommand(), |(_, matches)| matches.subcommand());
-        let consent = subcommands.clone().last().map(|(_, last)| ConsentArgs::of(last)).unwrap_or_default();
+        let consent = subcommands.clone().last().map_or_default(|(_, last)| ConsentArgs::of(last));
         let path = subcommands.map(|(name, _)| name).collect::<Vec<_>>().join(" ");
         let cli = Self::from_arg_matches(&matches).map_err(|error| error.format(&mut Self::command()))?;
         Ok(Self { path, consent, ..cli })
@@ -127,7 +127,7 @@ fn by_task(program: &Command) -> String {
 }
 
 fn without_global_options(command: Command) -> Command {
-    let notes = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+    let notes = command.get_after_help().map_or_default(ToString::to_string);
     command
         .mut_args(|arg| if arg.is_global_set() { arg.hide(true) } else { arg })
         .after_help(format!("{GLOBAL_OPTIONS}\n\n{notes}"))
@@ -303,7 +303,7 @@ mod tests {
         fn visit(command: &clap::Command, path: &str) {
             let path = format!("{path} {}", command.get_name());
             assert!(command.get_about().is_some(), "{path}");
-            let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+            let help = command.get_after_help().map_or_default(ToString::to_string);
             assert!(help.contains("Examples:") && help.contains(path.trim()), "{path} has no examples");
             command.get_subcommands().filter(|sub| !sub.is_hide_set()).for_each(|sub| visit(sub, &path));
         }

@@ -25,7 +25,7 @@ pub fn prepare(cli: &Cli, environment: &Environment) -> Result<(ContextSettings,
     let command = &cli.command;
     let settings = settings(cli, environment)?;
     let access = if command.reaches_a_cluster() {
-        let members_file = environment.file.as_deref().map(MembersFile::beside).unwrap_or_default();
+        let members_file = environment.file.as_deref().map_or_default(MembersFile::beside);
         let expects_cluster = command.expected_cluster().is_some();
         ClusterAccess { members_file, expects_cluster, ..cluster_access(&settings)? }
     } else {

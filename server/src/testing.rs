@@ -148,7 +148,7 @@ impl TestingSettings {
             SafetyRule::Locks => Some(PlanningRule::Locks),
             _ => None,
         });
-        rule.map(PlanningRules::without).unwrap_or_default()
+        rule.map_or_default(PlanningRules::without)
     }
 
     pub fn kek(&self, kek: Kek) -> Kek {

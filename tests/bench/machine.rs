@@ -23,5 +23,5 @@ pub fn describe() -> Value {
 pub fn commit() -> String {
     let root = elastickv_tests::workspace::root();
     let output = Command::new("git").current_dir(root).args(["describe", "--always", "--dirty"]).output();
-    output.map(|out| String::from_utf8_lossy(&out.stdout).trim().to_owned()).unwrap_or_default()
+    output.map_or_default(|out| String::from_utf8_lossy(&out.stdout).trim().to_owned())
 }

@@ -35,7 +35,7 @@ pub async fn get_with_tls(
     config: Arc<ClientConfig>,
     token: Option<&str>,
 ) -> Result<HttpResponse> {
-    let header = token.map(|token| format!("Authorization: Bearer {token}\r\n")).unwrap_or_default();
+    let header = token.map_or_default(|token| format!("Authorization: Bearer {token}\r\n"));
     let response = tokio::time::timeout(DEADLINE, async {
         let stream = TcpStream::connect(address).await?;
         let name = ServerName::IpAddress(address.parse::<SocketAddr>()?.ip().into());

@@ -8,7 +8,7 @@ async fn main() -> Result<(), Error> {
     // Adds one mark to the value, even if other clients do the same or a node fails.
     client
         .transaction(async |txn| {
-            let marks = txn.get("visits").await?.map(|entry| entry.value).unwrap_or_default();
+            let marks = txn.get("visits").await?.map_or_default(|entry| entry.value);
             txn.put("visits", [&marks[..], b"|"].concat());
             Ok(())
         })

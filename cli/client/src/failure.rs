@@ -146,7 +146,7 @@ fn deepest_cause(error: &(dyn Error + 'static)) -> String {
         Some(io::ErrorKind::ConnectionRefused) => CONNECTION_REFUSED.to_owned(),
         Some(io::ErrorKind::ConnectionReset) => "connection reset".to_owned(),
         Some(io::ErrorKind::BrokenPipe) => "connection closed".to_owned(),
-        _ => causes(error).last().map(ToString::to_string).unwrap_or_default(),
+        _ => causes(error).last().map_or_default(ToString::to_string),
     }
 }
 

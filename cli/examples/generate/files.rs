@@ -64,7 +64,7 @@ fn add_command_rows(command: &Command, text: &mut String, path: &str) {
         let path = format!("{path} {}", sub.get_name());
         // A command that has subcommands is listed only if it also works without a subcommand.
         if !sub.has_subcommands() || !sub.is_subcommand_required_set() {
-            let about = sub.get_about().map(ToString::to_string).unwrap_or_default();
+            let about = sub.get_about().map_or_default(ToString::to_string);
             writeln!(text, "| `{}` | {about} |", path.trim()).expect("writing to a string does not fail");
         }
         add_command_rows(sub, text, &path);

@@ -81,7 +81,7 @@ impl GlobalArgs {
     /// Returns the program name and the connection options that the user typed. Error hints use this text to suggest a
     /// command.
     pub fn pasteable(&self) -> String {
-        let context = self.context.as_ref().map(|name| format!(" --context {name}")).unwrap_or_default();
+        let context = self.context.as_ref().map_or_default(|name| format!(" --context {name}"));
         let endpoints: Vec<&str> = self.endpoint.iter().map(PeerAddress::as_str).collect();
         let endpoints =
             if endpoints.is_empty() { String::new() } else { format!(" --endpoint {}", endpoints.join(",")) };

@@ -241,7 +241,7 @@ impl AuditEntry {
             (_, Some(intent)) => format!("{} (entry {intent})", self.result_text()),
             _ => self.result_text(),
         };
-        let subject = self.subject.as_ref().map(|subject| format!(" {subject}")).unwrap_or_default();
+        let subject = self.subject.as_ref().map_or_default(|subject| format!(" {subject}"));
         let call = shown(&format!("{}  {}{subject}", self.actor, self.call));
         format!("{}  {}  {call}  {result}\n", self.entry, self.second())
     }
@@ -336,7 +336,7 @@ impl Report for AuditVerifyReport {
     const KIND: &'static str = "AuditVerification";
 
     fn table(&self) -> Table {
-        let since = self.oldest_at.as_ref().map(|time| format!(", since {time}")).unwrap_or_default();
+        let since = self.oldest_at.as_ref().map_or_default(|time| format!(", since {time}"));
         let table = Table::new().line(format!("Entries checked: {}{since}", self.entries));
         if !self.intact {
             return table
@@ -412,8 +412,7 @@ impl Report for AuditStatusReport {
             .lines(self.settings.lines());
         let half = bytes_text(self.settings.max_bytes.0 / 2);
         for journal in self.journals.iter().filter(|journal| !journal.restored) {
-            let since =
-                journal.oldest_call_at.as_ref().map(|time| format!(", since {time}")).unwrap_or_default();
+            let since = journal.oldest_call_at.as_ref().map_or_default(|time| format!(", since {time}"));
             table = table
                 .line(format!("Calls       {} of {half}{since}", bytes_text(journal.call_bytes.0)))
                 .line(format!("Summaries   {} of {half}", bytes_text(journal.summary_bytes.0)));

@@ -89,7 +89,7 @@ fn naming_target(source: &SourceArgs) -> impl FnOnce(CliError) -> CliError + use
     let target = source.target.as_deref().and_then(|target| BackupTarget::parse(target).ok());
     move |error| match error.code() {
         Code::BackupIncomplete | Code::BackupCutShort => {
-            error.fill("TARGET", target.map(|target| quoted(&target.to_string())).unwrap_or_default())
+            error.fill("TARGET", target.map_or_default(|target| quoted(&target.to_string())))
         }
         _ => error,
     }

@@ -42,8 +42,7 @@ impl Report for CredentialReport {
             Credential::Token => "a token",
             Credential::AccessKey => "the secret of an access key; copy it to every node",
         };
-        let until =
-            self.valid_until.as_ref().map(|until| format!(", valid until {until}")).unwrap_or_default();
+        let until = self.valid_until.as_ref().map_or_default(|until| format!(", valid until {until}"));
         let warning = (self.kind == Credential::Authority).then(|| {
             let text = "Keep its key away from the nodes: it can sign a certificate for any identity.";
             Cell::new(Tone::Warn, text)

@@ -72,7 +72,7 @@ impl From<v1::DescribeResponse> for NodeDescription {
         Self {
             name: wire.node_name,
             store_id: store_id(&wire.store_id),
-            cluster_id: ClusterId::from_slice(&wire.cluster_id).map(|id| id.to_string()).unwrap_or_default(),
+            cluster_id: ClusterId::from_slice(&wire.cluster_id).map_or_default(|id| id.to_string()),
             cluster_name: wire.cluster_name,
             address: wire.address,
             build: BuildView { version, sha, oldest_cluster_version, newest_cluster_version },
@@ -94,7 +94,7 @@ impl From<v1::DescribeResponse> for NodeDescription {
             cluster_time_ms: Some(wire.cluster_time_ms).filter(|ms| *ms > 0),
             certificate_ends_ms: Some(wire.certificate_ends_ms).filter(|at| *at > 0),
             rejected_files: files.iter().filter(|(_, rejected)| *rejected).map(|(file, _)| *file).collect(),
-            log: wire.log.map(LogView::from).unwrap_or_default(),
+            log: wire.log.map_or_default(LogView::from),
             catalog_version: wire.catalog_version,
             groups: wire.groups.into_iter().map(group).collect(),
         }
@@ -102,7 +102,7 @@ impl From<v1::DescribeResponse> for NodeDescription {
 }
 
 fn store_id(bytes: &[u8]) -> String {
-    StoreId::from_slice(bytes).map(|id| id.to_string()).unwrap_or_default()
+    StoreId::from_slice(bytes).map_or_default(|id| id.to_string())
 }
 
 fn group(wire: v1::Group) -> GroupDescription {

@@ -101,7 +101,7 @@ impl Session {
 
     fn no_member_error(&self, survey: &Survey) -> CliError {
         if let Some(stranger) = survey.strangers.first() {
-            let name = stranger.answer.as_ref().map(|facts| facts.name.clone()).unwrap_or_default();
+            let name = stranger.answer.as_ref().map_or_default(|facts| facts.name.clone());
             let address = &stranger.address;
             if let Some(founding) =
                 stranger.answer.as_ref().ok().and_then(|facts| facts.evidence.founding.as_ref())

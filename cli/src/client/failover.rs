@@ -8,11 +8,10 @@ use crate::error::{Code, Warning};
 impl Session {
     /// Warns that a cached address was used instead of an endpoint. The cache may have led to the wrong cluster.
     pub(super) fn warn_of_remembered_member(&self, member: &PeerAddress) {
-        let cluster = self.known.borrow().as_ref().map(|known| known.cluster_id.clone()).unwrap_or_default();
+        let cluster = self.known.borrow().as_ref().map_or_default(|known| known.cluster_id.clone());
         let endpoints: Vec<&str> = self.access.endpoints.iter().map(PeerAddress::as_str).collect();
         let endpoints = endpoints.join(", ");
-        let source =
-            self.access.endpoints.first().map(|endpoint| self.access.source_of(endpoint)).unwrap_or_default();
+        let source = self.access.endpoints.first().map_or_default(|endpoint| self.access.source_of(endpoint));
         let text = format!(
             "endpoint {endpoints} does not answer{source}; used member {member} of cluster {cluster}, known from an earlier command"
         );

@@ -17,7 +17,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(crate) async fn run(session: &Session, args: &TransferLeaderArgs) -> CommandResult<LeaderTransferReport> {
     let survey = begin_change(session, &args.change).await?;
-    let from = survey.leader().map(|leader| leader.entry.name.clone()).unwrap_or_default();
+    let from = survey.leader().map_or_default(|leader| leader.entry.name.clone());
     let target = args.member.as_deref().map(|typed| survey.resolve(typed)).transpose()?;
     if target.is_some_and(|target| target.entry.name == from) {
         return Ok(CommandOutput::changed(report(&survey, &from, true), false));
@@ -33,8 +33,8 @@ pub(crate) async fn run(session: &Session, args: &TransferLeaderArgs) -> Command
     session.describe_effects([format!("{from} hands over its leadership to {successor}")]);
     session.progress().say(format!("{from} is handing over its leadership"));
     let request = RaftAdminTransferLeadershipRequest {
-        target_id: target.map(|target| target.entry.name.clone()).unwrap_or_default(),
-        target_address: target.map(|target| target.entry.address.clone()).unwrap_or_default(),
+        target_id: target.map_or_default(|target| target.entry.name.clone()),
+        target_address: target.map_or_default(|target| target.entry.address.clone()),
         gated: args.max_lag.is_some(),
         max_lag: args.max_lag.unwrap_or_default(),
         target_candidates: Vec::new(),
@@ -63,7 +63,7 @@ fn report(survey: &Survey, from: &str, unchanged: bool) -> LeaderTransferReport 
     LeaderTransferReport {
         cluster_name: survey.cluster_name.clone(),
         from: from.to_owned(),
-        to: leader.map(|leader| leader.entry.name.clone()).unwrap_or_default(),
+        to: leader.map_or_default(|leader| leader.entry.name.clone()),
         term: leader.and_then(SurveyedMember::control).map(|control| Decimal(control.term)),
         unchanged,
     }

@@ -156,8 +156,7 @@ impl Report for ContextChangeReport {
 
     fn table(&self) -> Table {
         let name = &self.name;
-        let pinned =
-            self.cluster_id.as_ref().map(|id| format!(" and pinned to cluster {id}")).unwrap_or_default();
+        let pinned = self.cluster_id.as_ref().map_or_default(|id| format!(" and pinned to cluster {id}"));
         let text = match self.step {
             ContextStep::Added => format!("context {name} was added{pinned}"),
             ContextStep::Replaced => format!("context {name} was changed{pinned}"),

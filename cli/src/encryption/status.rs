@@ -45,7 +45,7 @@ pub(crate) async fn of(session: &Session, survey: &Survey) -> EncryptionStatusRe
     let (replies, upkeep) = tokio::join!(join_all(queries), query_upkeep(session, survey));
     let upkeep = upkeep.unwrap_or_default();
     EncryptionStatusReport {
-        exposure: upkeep.exposure.map(Into::into).unwrap_or_default(),
+        exposure: upkeep.exposure.map_or_default(Into::into),
         policy: upkeep.policy.map(Into::into),
         goal: upkeep.goal.as_ref().map(GoalView::from).filter(|goal| !goal.is_over()),
         ..EncryptionStatusReport::of(survey, &replies.into_iter().collect(), session.cluster_unix_ms())

@@ -40,7 +40,7 @@ pub fn leader_target(survey: &Survey) -> CallTarget {
 /// is empty, and servers skip this check.
 pub fn expected_cluster_id(survey: &Survey) -> Bytes {
     let id = survey.cluster_id.parse::<ClusterId>().ok();
-    id.map(|id| Bytes::copy_from_slice(id.as_bytes())).unwrap_or_default()
+    id.map_or_default(|id| Bytes::copy_from_slice(id.as_bytes()))
 }
 
 /// Calls one member. Skips a member that did not answer the initial status query, to avoid a second timeout.

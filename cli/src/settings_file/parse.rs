@@ -63,7 +63,7 @@ impl SourceText {
     }
 
     fn place(&self, location: Option<serde_yaml::Location>) -> String {
-        let position = location.map(|at| format!(":{}:{}", at.line(), at.column())).unwrap_or_default();
+        let position = location.map_or_default(|at| format!(":{}:{}", at.line(), at.column()));
         format!("{}{position}", self.path.display())
     }
 

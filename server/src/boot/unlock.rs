@@ -90,7 +90,7 @@ impl BootContext<'_> {
             return Err(StopReason::refused("SidecarBehindRaftLog", what, SIDECAR_LOST));
         }
         let mut keys = wrapped.keys.clone();
-        keys.extend(sidecar.map(encrypting_keys).unwrap_or_default());
+        keys.extend(sidecar.map_or_default(encrypting_keys));
         let wanted = WantedKeys {
             cluster: self.identity.cluster_id().ok_or_else(missing)?,
             keys,

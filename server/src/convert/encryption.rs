@@ -240,7 +240,7 @@ pub fn count(count: &RowCount) -> v1::Count {
 
 pub fn job(job: &RewriteJob, reports: &[MemberReport]) -> v1::Job {
     let member = |report: &MemberReport| {
-        let silence = report.answer.as_ref().err().map(ToString::to_string).unwrap_or_default();
+        let silence = report.answer.as_ref().err().map_or_default(ToString::to_string);
         let progress = report.answer.as_ref().ok().and_then(|facts| facts.rewrite.as_ref());
         let part = progress.filter(|progress| progress.job == job.id()).map(part);
         v1::JobMember { name: report.member.name.to_string(), silence, part }
@@ -306,9 +306,9 @@ fn finding(finding: &GateFinding) -> v1::Finding {
     let ranges: Vec<_> = finding.groups.iter().flat_map(|it| &it.ranges).map(ToString::to_string).collect();
     v1::Finding {
         check: finding.check.name().to_owned(),
-        member: finding.member.as_ref().map(ToString::to_string).unwrap_or_default(),
+        member: finding.member.as_ref().map_or_default(ToString::to_string),
         verdict: verdict.into(),
-        reason: problem.map(|problem| problem.name().to_owned()).unwrap_or_default(),
+        reason: problem.map_or_default(|problem| problem.name().to_owned()),
         message: finding.message(),
         metadata: [("groups", groups), ("ranges", ranges)]
             .into_iter()
@@ -322,7 +322,7 @@ fn finding(finding: &GateFinding) -> v1::Finding {
 
 pub fn waiting(waiting: &WaitReason) -> v1::Waiting {
     v1::Waiting {
-        member: waiting.member.as_ref().map(ToString::to_string).unwrap_or_default(),
+        member: waiting.member.as_ref().map_or_default(ToString::to_string),
         group_id: waiting.group.map_or(0, GroupId::get),
         name: waiting.name.to_owned(),
         message: waiting.text.clone(),
@@ -345,8 +345,8 @@ pub fn running_operation(
         since_ms: running.since.get(),
         deadline_ms: running.deadline.get(),
         begun_index: running.begun.get(),
-        phase: progress.map(|progress| progress.phase.to_owned()).unwrap_or_default(),
-        waiting: progress.map(|progress| progress.waiting.iter().map(waiting).collect()).unwrap_or_default(),
+        phase: progress.map_or_default(|progress| progress.phase.to_owned()),
+        waiting: progress.map_or_default(|progress| progress.waiting.iter().map(waiting).collect()),
         judgement: progress.and_then(|progress| progress.judgement.as_deref()).map(judgement),
         cutovers: cutovers(running.kind, state),
         ..v1::Operation::default()

@@ -31,8 +31,7 @@ pub fn index(id: Option<LogId>) -> u64 {
 /// The id and the name of a cluster. Both are empty if there is none.
 pub fn cluster(cluster: Option<ClusterIdentity>) -> (Bytes, String) {
     cluster
-        .map(|cluster| (Bytes::copy_from_slice(cluster.id.as_bytes()), cluster.name.to_string()))
-        .unwrap_or_default()
+        .map_or_default(|cluster| (Bytes::copy_from_slice(cluster.id.as_bytes()), cluster.name.to_string()))
 }
 
 pub fn role(role: GroupRole) -> v1::Role {

@@ -231,9 +231,7 @@ fn check_sections(bytes: &[u8]) -> Result<(), String> {
 /// Describes an error in the file without using the message of the YAML library. That message could quote a secret
 /// token that the operator pasted into the file.
 fn describe_yaml_error(error: &serde_yaml::Error) -> String {
-    let at = error
-        .location()
-        .map_or_else(String::new, |at| format!("line {}, column {}: ", at.line(), at.column()));
+    let at = error.location().map_or_default(|at| format!("line {}, column {}: ", at.line(), at.column()));
     format!(
         "{at}invalid content; expected `certificates`, `tokens` and `access_keys`, which are lists of \
          {{ name, roles }}, and `refused_nodes`, a list of names; each token also needs `sha256` with \

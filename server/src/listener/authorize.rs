@@ -146,7 +146,7 @@ impl Authorizer {
 
     /// The newest certificate that each client has presented to this node. Clients that were removed are omitted.
     pub fn certificate_expiries(&self) -> Vec<CredentialExpiry> {
-        let seen = self.certificates().map(|files| files.client_expiries().all()).unwrap_or_default();
+        let seen = self.certificates().map_or_default(|files| files.client_expiries().all());
         let if_known = |(name, expires_ms): (String, u64)| {
             let in_access_file = self.users.by_certificate(&name).is_none();
             let is_known = !in_access_file || self.file_lists(&name);

@@ -86,7 +86,7 @@ impl MetricsPage {
         let remaining = unfinished.map_or(0, |part| part.total.rows.saturating_sub(part.finished.rows));
         let help = "Rows that the current rewrite still has to encrypt again";
         self.gauge("encryption_rewrite_remaining_rows", help, remaining);
-        let tally = crate::lifecycle::last_row_count(node).map(|counted| counted.tally).unwrap_or_default();
+        let tally = crate::lifecycle::last_row_count(node).map_or_default(|counted| counted.tally);
         let help = "Plaintext values, as of the last full count";
         self.gauge("encryption_clear_values", help, tally.clear.rows);
         let values = tally.keys.iter().map(|(key, amount)| (key.get(), amount.rows));

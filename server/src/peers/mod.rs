@@ -145,7 +145,7 @@ impl Peers {
             self.envelope(GroupId::CONTROL, to);
         let invitation = v1::InviteRequest {
             cluster_id,
-            cluster_name: cluster.map(|cluster| cluster.name.to_string()).unwrap_or_default(),
+            cluster_name: cluster.map_or_default(|cluster| cluster.name.to_string()),
             from_node,
             to_node,
             to_store,
@@ -238,7 +238,7 @@ impl Peers {
             to_node: to.name.to_string(),
             to_store: Bytes::copy_from_slice(to.store_id.as_bytes()),
             group_id: group.get(),
-            cluster_secret: self.identity.cluster_secret().map(|secret| secret.0).unwrap_or_default(),
+            cluster_secret: self.identity.cluster_secret().map_or_default(|secret| secret.0),
             refuses_plaintext_files: self.file_keys.refuses_plaintext(),
             has_unconfirmed_files: self.file_keys.has_unconfirmed_plaintext(),
         }

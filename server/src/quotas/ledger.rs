@@ -61,7 +61,7 @@ impl Account {
 
     fn is_due(&self, urgency: Urgency) -> bool {
         let Some(idle) = self.idle_since.map(|since| since.elapsed()) else { return false };
-        let size = self.size.map(|(size, _)| size).unwrap_or_default();
+        let size = self.size.map_or_default(|(size, _)| size);
         let limit = self.resource.limit;
         match urgency {
             Urgency::Routine => idle >= MIN_ROUTINE_PAUSE,

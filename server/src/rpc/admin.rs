@@ -49,7 +49,7 @@ impl Admin for Node {
         let now = self.clock.unix_ms();
         let group = RaftGroupState {
             raft_group_id: self.control_group().id().get(),
-            leader_node_id: leader.map(|member| member.name.to_string()).unwrap_or_default(),
+            leader_node_id: leader.map_or_default(|member| member.name.to_string()),
             leader_term: status.term.get(),
             commit_index: index(status.committed),
             applied_index: index(status.applied),

@@ -165,7 +165,7 @@ pub(super) fn known_backup(state: &BackupState, backup: &KnownBackup) -> v1::Kno
         scheduled: backup.is_scheduled,
         verified_ms: backup.check.verified.map_or(0, |verified| verified.at.unix_ms()),
         verified_until: backup.check.verified.map_or(0, |verified| verified.until.get()),
-        failure: backup.check.failure.as_ref().map(|failure| failure.error.to_string()).unwrap_or_default(),
+        failure: backup.check.failure.as_ref().map_or_default(|failure| failure.error.to_string()),
         damaged: backup.is_damaged(),
         deleting: backup.check.is_deleted,
         recovery_keys: backup.recovery_keys.iter().map(ToString::to_string).collect(),
@@ -351,7 +351,7 @@ impl Backup for BackupService {
         let requests = requests.into_iter().map(object_request).collect();
         Ok(Response::new(v1::FollowJobResponse {
             unknown: false,
-            activity: activity.map(|activity| activity.to_string()).unwrap_or_default(),
+            activity: activity.map_or_default(|activity| activity.to_string()),
             obstacle: obstacle.unwrap_or_default(),
             done_bytes,
             total_bytes,
@@ -370,9 +370,7 @@ impl Backup for BackupService {
             return Ok(previewed(&[]));
         }
         let job = self.backups.cancel_restore().await.map_err(refusal)?;
-        Ok(Response::new(v1::CancelRestoreResponse {
-            job_id: job.map(Bytes::from_owner).unwrap_or_default(),
-        }))
+        Ok(Response::new(v1::CancelRestoreResponse { job_id: job.map_or_default(Bytes::from_owner) }))
     }
 
     async fn schedule_backups(

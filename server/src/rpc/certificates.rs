@@ -33,7 +33,7 @@ impl Certificates for Node {
         let certificate = certificates.own_certificate().into();
         let checked = task::blocking(move || certificates.check_replaceable()).await;
         let obstacle = checked.map_err(|error| Status::internal(error.to_string()))?.err();
-        let obstacle = obstacle.map(|error| error.to_string()).unwrap_or_default();
+        let obstacle = obstacle.map_or_default(|error| error.to_string());
         Ok(Response::new(v1::GetCertificateResponse { certificate, obstacle }))
     }
 

@@ -71,9 +71,8 @@ fn member_with_lag(group: &GroupHandle, status: &GroupStatus, peer: &Member) -> 
     let behind =
         status.progress.iter().find(|progress| progress.id == peer.id() && !group.is_current(progress));
     // Without a matched index, the leader does not know how much the member lacks.
-    let lag = behind.and_then(|progress| {
-        lag(progress.matched.map(|matched| group.lag_after(matched)).unwrap_or_default())
-    });
+    let lag =
+        behind.and_then(|progress| lag(progress.matched.map_or_default(|matched| group.lag_after(matched))));
     v1::Member { lag, ..member(status, peer) }
 }
 
@@ -101,7 +100,7 @@ fn group(node: &Node, group: &GroupHandle) -> v1::Group {
     v1::Group {
         group_id: group.id().get(),
         role: role(status.role).into(),
-        leader: leader.map(|member| member.name.to_string()).unwrap_or_default(),
+        leader: leader.map_or_default(|member| member.name.to_string()),
         term: status.term.get(),
         committed_index: index(status.committed),
         applied_index: index(status.applied),

@@ -28,7 +28,7 @@ fn table(table: &TableDescription) -> v1::DynamodbTable {
     let key = |key: &AttributeDescription| {
         let definition =
             table.attribute_definitions.iter().find(|it| it.attribute_name == key.attribute_name);
-        let r#type = definition.map(|it| it.attribute_type.clone()).unwrap_or_default();
+        let r#type = definition.map_or_default(|it| it.attribute_type.clone());
         v1::DynamodbKey { name: key.attribute_name.clone(), r#type }
     };
     let index = |index: &IndexDescription, global| v1::DynamodbIndex {

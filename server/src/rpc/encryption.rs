@@ -39,8 +39,7 @@ impl OperationRunner {
     fn keys(&self, state: &GroupState, retired: bool) -> Vec<v1::EncryptionKey> {
         let Some(control) = state.control.as_deref() else { return Vec::new() };
         let group = self.node.control_group();
-        let name =
-            |id: FullNodeId| group.member(id).map(|member| member.name.to_string()).unwrap_or_default();
+        let name = |id: FullNodeId| group.member(id).map_or_default(|member| member.name.to_string());
         let rows = control.keys.iter().filter(|(_, row)| retired || !row.state.is_retired());
         rows.map(|(id, row)| encryption::key(group.id(), state, control, id, row, name)).collect()
     }
@@ -82,7 +81,7 @@ impl Encryption for OperationRunner {
         Ok(Response::new(v1::EncryptionStatusResponse {
             facts: Some(member_facts(node)),
             members: group.membership.members.values().map(|peer| cluster::member(&group, peer)).collect(),
-            leader: leader.map(|member| member.name.to_string()).unwrap_or_default(),
+            leader: leader.map_or_default(|member| member.name.to_string()),
             has_quorum: group.has_quorum,
             keys: self.keys(&state, true),
             running: running.and_then(|running| self.find(running.origin.operation).ok()),

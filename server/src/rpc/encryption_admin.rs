@@ -91,7 +91,7 @@ impl EncryptionAdmin for OperationRunner {
     async fn get_capability(&self, _request: Request<Empty>) -> RpcResult<CapabilityReport> {
         let node = &self.node;
         let keys = node.keys.as_ref();
-        let epochs = keys.map(|keys| keys.store.registrations()).unwrap_or_default();
+        let epochs = keys.map_or_default(|keys| keys.store.registrations());
         let highest = epochs.iter().map(|registration| registration.epoch.get()).max();
         Ok(Response::new(CapabilityReport {
             encryption_capable: keys.is_some(),

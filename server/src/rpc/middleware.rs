@@ -115,7 +115,7 @@ impl AccessMiddleware {
 
     fn call(self: &Arc<Self>, mut request: Request<Body>, may_wait: bool) -> ResponseFuture {
         let info = request.extensions().get::<ConnectionInfo>();
-        let calls = info.map(|info| info.calls.clone()).unwrap_or_default();
+        let calls = info.map_or_default(|info| info.calls.clone());
         let admitted = self.admit(&request);
         let is_anonymous = match &admitted {
             Ok((class, ..)) => *class == AccessClass::Open,

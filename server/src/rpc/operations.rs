@@ -149,7 +149,7 @@ impl OperationRunner {
         // Until its keys change, a cluster may be unable to write. A retirement is never needed for that.
         let (effect, subject) = match supplied.retires {
             Some(key) => (CallEffect::Changes, format!("key {key}")),
-            None => (CallEffect::Repairs, purpose.map(|purpose| purpose.to_string()).unwrap_or_default()),
+            None => (CallEffect::Repairs, purpose.map_or_default(|purpose| purpose.to_string())),
         };
         options.caller.announce(&self.node.store, effect, subject).await?;
         let request = OperationRequest { operation, actor, reason, kind, purpose, limit, supplied };

@@ -1,6 +1,5 @@
 //! `RawKV`: single keys and scans.
 
-use bytes::Bytes;
 use elastickv_proto::raw_kv_server::RawKv;
 use elastickv_proto::{
     RawDeleteRequest, RawDeleteResponse, RawGetRequest, RawGetResponse, RawKvPair, RawLatestCommitTsRequest,
@@ -89,7 +88,7 @@ impl RawKv for Node {
             truncated: read.found.truncated,
             read_at_index: read.index.get(),
             read_ts: read.found.at.get(),
-            next_token: read.found.next.map_or_else(Bytes::new, |token| token.encode()),
+            next_token: read.found.next.map_or_default(|token| token.encode()),
         }))
     }
 }

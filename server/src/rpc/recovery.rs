@@ -197,7 +197,7 @@ fn report(
 ) -> RecoverResponse {
     let groups = groups.into_iter().map(|(id, damage)| Group {
         group_id: id.get(),
-        source_node: damage.source.map(|name| name.to_string()).unwrap_or_default(),
+        source_node: damage.source.map_or_default(|name| name.to_string()),
     });
     let ranges = lost_writes.into_iter().map(|LostWrites { span, group, complete_up_to, newest }| Range {
         data: data_in(&span, names),

@@ -140,7 +140,7 @@ impl Users for Node {
         };
         let page = all.iter().filter(|user| user.name > after).take(PAGE_USERS);
         let users: Vec<_> = page.map(|user| self.user_message(user)).collect();
-        let next = users.get(PAGE_USERS - 1).map(|last| last.name.clone()).unwrap_or_default();
+        let next = users.get(PAGE_USERS - 1).map_or_default(|last| last.name.clone());
         Ok(Response::new(v1::ListUsersResponse { users, next }))
     }
 
@@ -168,8 +168,7 @@ impl Users for Node {
         }
         let ChangedUser { user, has_changed, secrets, unconfirmed } =
             self.store.users().change(&name, &change).await.map_err(|error| self.user_refusal(error))?;
-        let (token, secret_access_key) =
-            secrets.map(|it| (it.token, it.secret_access_key)).unwrap_or_default();
+        let (token, secret_access_key) = secrets.map_or_default(|it| (it.token, it.secret_access_key));
         Ok(Response::new(v1::ChangeUserResponse {
             user: user.map(|user| self.user_message(&user)),
             changed: has_changed,
@@ -229,7 +228,7 @@ impl Users for Node {
         let allowed_by = user.grants.iter().find(|grant| grant.allows(action, resource));
         let allowed_by = allowed_by.filter(|_| !(is_about_scripts && user.are_scripts_suspended));
         Ok(Response::new(v1::CheckAccessResponse {
-            allowed_by: allowed_by.map(ToString::to_string).unwrap_or_default(),
+            allowed_by: allowed_by.map_or_default(ToString::to_string),
             grants: texts(&user.grants),
         }))
     }

@@ -193,7 +193,7 @@ async fn become_ready(node: &Arc<Node>) -> Result<(), StopReason> {
     node.store.users().wait_until_loaded().await;
     dev_resources::create(&node.config).await?;
     node.serving_state.set_serving();
-    let cluster = node.identity.cluster().map(|cluster| cluster.name.to_string()).unwrap_or_default();
+    let cluster = node.identity.cluster().map_or_default(|cluster| cluster.name.to_string());
     let cipher = elastickv_crypto::cipher_name();
     tracing::info!(address = %node.config.advertise, node = %node.config.node_name, cluster, cipher, "serving");
     crate::exit::print(&dev::banner(&node.config).unwrap_or_default());

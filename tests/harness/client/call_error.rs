@@ -64,7 +64,7 @@ impl CallError {
 impl From<Status> for CallError {
     fn from(status: Status) -> Self {
         let info = status.get_details_error_info().filter(|info| info.domain == DOMAIN);
-        let (reason, metadata) = info.map(|info| (info.reason, info.metadata)).unwrap_or_default();
+        let (reason, metadata) = info.map_or_default(|info| (info.reason, info.metadata));
         let address = "node:1".parse().expect("the address is valid");
         Self {
             code: status.code(),

@@ -241,7 +241,7 @@ impl HistoryClient {
     async fn list(&mut self, tickets: BTreeSet<Key>) -> Result<()> {
         let keys =
             Vec::from_iter((0..SLOTS).map(|slot| self.recorder.calls.current_key(slot)).chain(tickets));
-        let mut marker = keys.iter().min().copied().map(name).unwrap_or_default();
+        let mut marker = keys.iter().min().copied().map_or_default(name);
         marker.pop();
         let begun = Instant::now();
         let response = self.node()?.run(&format!("GET /{BUCKET}?list-type=2&start-after={marker}"), "").await;

@@ -66,7 +66,7 @@ impl Operator {
             operator.add_node_placeholders(node.index.0, node.address, node.http_address);
         }
         let endpoints: Vec<String> = cluster.nodes().iter().map(|node| node.address.to_string()).collect();
-        let tls_options = cluster.authority().map(|ca| tls_flags(ca, ca.owner())).unwrap_or_default();
+        let tls_options = cluster.authority().map_or_default(|ca| tls_flags(ca, ca.owner()));
         let line = format!("context add test --endpoint {} {tls_options} --pin --use", endpoints.join(","));
         operator.run_successfully(&line)?;
         let status = operator.run_json("cluster status")?;

@@ -92,7 +92,7 @@ async fn tasks_share_a_client(client: &Client) -> Result<()> {
         tasks.spawn(async move {
             let key = "marks".to_owned();
             let append = client.transaction(async |txn| {
-                let marks = txn.get(&key).await?.map(|entry| entry.value).unwrap_or_default();
+                let marks = txn.get(&key).await?.map_or_default(|entry| entry.value);
                 txn.put(&key, [&marks[..], b"|"].concat());
                 Ok::<_, Error>(())
             });

@@ -41,7 +41,7 @@ pub async fn expect(cluster: &Cluster, line: &str, exit: i32, error: &str) -> Re
 
 /// Returns the elements of a JSON array. For any other JSON value, this function returns an empty slice.
 pub fn list(value: &Value) -> &[Value] {
-    value.as_array().map(Vec::as_slice).unwrap_or_default()
+    value.as_array().map_or_default(Vec::as_slice)
 }
 
 /// Returns the content of a JSON string. For any other JSON value, this function returns an empty string.

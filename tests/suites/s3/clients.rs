@@ -152,7 +152,7 @@ impl Application {
             ensure!(self.rounds() >= rounds, "{} has finished {} rounds", self.name, self.rounds());
             Ok(())
         });
-        waiting.await.with_context(|| self.process.as_ref().map(Process::log_tail).unwrap_or_default())
+        waiting.await.with_context(|| self.process.as_ref().map_or_default(Process::log_tail))
     }
 
     async fn back_up_and_restore(

@@ -440,8 +440,7 @@ impl BackupsReport {
     fn unfinished_lines(&self) -> impl Iterator<Item = Cell> {
         self.unfinished.iter().map(|BackupView { id, target, kek, failure, .. }| {
             let protection = if kek.is_some() { "" } else { ", not encrypted" };
-            let failure =
-                failure.as_ref().map(|cause| format!("; it cannot be deleted: {cause}")).unwrap_or_default();
+            let failure = failure.as_ref().map_or_default(|cause| format!("; it cannot be deleted: {cause}"));
             Cell::new(Tone::Warn, format!("Unfinished{protection}: {id} in {target}{failure}"))
         })
     }

@@ -6,7 +6,7 @@ pub fn did_you_mean<'a>(typed: &str, known: impl IntoIterator<Item = &'a str>) -
     let distance = |name: &str| strsim::damerau_levenshtein(&typed, &name.to_lowercase());
     let names = known.into_iter().map(|name| (distance(name), name));
     let closest = names.filter(|(distance, name)| *distance <= 1 + name.len().min(typed.len()) / 3).min();
-    closest.map(|(_, name)| format!("; did you mean {name}?")).unwrap_or_default()
+    closest.map_or_default(|(_, name)| format!("; did you mean {name}?"))
 }
 
 #[cfg(test)]

@@ -186,11 +186,8 @@ async fn output(
     let named =
         session.with_call_time_limit(page(session, survey, &request)).await.unwrap_or_default().ranges;
     let ranges = Vec::from_iter(ranges.iter().map(|range| {
-        let contents = named
-            .iter()
-            .find(|it| it.range_id == range.range_id)
-            .map(|it| it.contents.clone())
-            .unwrap_or_default();
+        let contents =
+            named.iter().find(|it| it.range_id == range.range_id).map_or_default(|it| it.contents.clone());
         RangeView::of(&v1::RangeStatus { contents, ..range.clone() }, notation)
     }));
     let report = RangeChangeReport { summary, catalog_version: Decimal(catalog_version), ranges, unchanged };

@@ -32,7 +32,7 @@ async fn list(session: &Session, args: &RangeListArgs) -> CommandResult<RangeLis
     let node = args.node.as_ref().map(|typed| survey.resolve(typed)).transpose()?;
     let request = v1::ListRangesRequest {
         group_id: args.group.unwrap_or_default(),
-        node: node.map(|member| member.entry.name.clone()).unwrap_or_default(),
+        node: node.map_or_default(|member| member.entry.name.clone()),
         unhealthy_only: args.unhealthy,
         with_names: true,
         ..Default::default()

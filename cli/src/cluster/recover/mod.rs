@@ -34,7 +34,7 @@ pub(crate) async fn run(session: &Session, ui: &Ui, args: &RecoverArgs) -> Comma
         time => Timestamp::from_unix_ms(time.unix_ms(session.cluster_unix_ms())),
     });
     let local = backup.as_ref().filter(|target| target.is_local());
-    let url = backup.as_ref().map(BackupTarget::to_string).unwrap_or_default();
+    let url = backup.as_ref().map_or_default(BackupTarget::to_string);
     let request = v1::RecoverRequest {
         lost_nodes: args.lost.iter().map(ToString::to_string).collect(),
         dry_run: true,

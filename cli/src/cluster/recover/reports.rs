@@ -278,7 +278,7 @@ impl Report for RecoverReport {
                 .line("A transaction with such a write may have taken effect only in other ranges.");
         }
         let transactions = self.transactions.iter().map(|DoubtfulTransaction { id, prepared_at, keys }| {
-            let first = keys.first().map(|key| format!(", such as {}", key.shown())).unwrap_or_default();
+            let first = keys.first().map_or_default(|key| format!(", such as {}", key.shown()));
             Cell::new(
                 Tone::Warn,
                 format!("transaction {id} of {prepared_at} may be half applied; check its keys{first}"),

@@ -63,7 +63,7 @@ impl Report for LeaderTransferReport {
     const KIND: &'static str = "LeaderTransfer";
 
     fn table(&self) -> Table {
-        let term = self.term.map(|term| format!(" in term {term}")).unwrap_or_default();
+        let term = self.term.map_or_default(|term| format!(" in term {term}"));
         Table::new().line(if self.unchanged {
             format!("{} is already the leader of {}", self.to, self.cluster_name)
         } else {

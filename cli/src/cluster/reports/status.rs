@@ -137,7 +137,7 @@ fn member_view(survey: &Survey, member: &SurveyedMember) -> MemberView {
         answered_after_ms: member.reply.as_ref().filter(|_| facts.is_some()).map(|reply| reply.took.into()),
         error: member.error(),
         ready: facts.map(|facts| facts.ready),
-        reasons: facts.map(|facts| facts.reasons.clone()).unwrap_or_default(),
+        reasons: facts.map_or_default(|facts| facts.reasons.clone()),
         draining: facts.map(|facts| facts.draining),
         build: facts.map(|facts| facts.build.clone()),
         uptime_ms: facts.map(|facts| Millis(facts.uptime_ms)),
@@ -194,7 +194,7 @@ impl Report for StatusReport {
     const KIND: &'static str = "ClusterStatus";
 
     fn table(&self) -> Table {
-        let term = self.term.map(|term| format!("term {term}   ")).unwrap_or_default();
+        let term = self.term.map_or_default(|term| format!("term {term}   "));
         let details = format!("{term}{}/{} voters answer", self.voters_answering, self.voters);
         let heading =
             heading(&self.cluster_name, self.leader.as_deref(), self.has_quorum, &details, &self.taken_at);

@@ -159,7 +159,7 @@ fn member_warnings(member: &SurveyedMember) -> Vec<Warning> {
 /// A text that says when the leader last heard from the member. Empty if the time is unknown.
 pub fn last_contact_text(member: &SurveyedMember) -> String {
     let time = member.entry.last_contact_ms.map(Millis);
-    time.map(|time| format!("; the leader has not heard from it for {time}")).unwrap_or_default()
+    time.map_or_default(|time| format!("; the leader has not heard from it for {time}"))
 }
 
 fn no_answer_warning(member: &SurveyedMember) -> Warning {
@@ -193,12 +193,12 @@ pub fn different_values(code: Code, text: &str, values: impl Iterator<Item = Str
 
 fn non_member_warnings(survey: &Survey) -> Vec<Warning> {
     let strangers = survey.strangers.iter().map(|reply| {
-        let name = reply.answer.as_ref().map(|facts| facts.name.clone()).unwrap_or_default();
+        let name = reply.answer.as_ref().map_or_default(|facts| facts.name.clone());
         Warning::new(Code::Stranger, format!("{name} at {} answers but is not a member", reply.address))
             .about(name)
     });
     let silent = survey.silent_endpoints.iter().map(|reply| {
-        let error = reply.answer.as_ref().err().map(|failure| failure.brief()).unwrap_or_default();
+        let error = reply.answer.as_ref().err().map_or_default(|failure| failure.brief());
         Warning::new(Code::EndpointSilent, format!("endpoint {} does not answer: {error}", reply.address))
             .about(reply.address.to_string())
     });

@@ -187,7 +187,7 @@ fn count_table(counts: &Verification) -> Table {
     for (id, state) in keys {
         let name = state.map_or("unknown".to_owned(), |state| state.to_string());
         grid = grid.right(format!("DEK {id} ({name})"), Always, |it| {
-            let rows = it.keys.iter().find(|key| key.key_id == id).map(|key| key.rows).unwrap_or_default();
+            let rows = it.keys.iter().find(|key| key.key_id == id).map_or_default(|key| key.rows);
             count(&it.error, if state == Some(KeyState::Active) { Tone::Plain } else { Tone::Warn }, rows)
         });
     }

@@ -80,7 +80,7 @@ pub fn state_badge(run: &CommandRun) -> Html {
 }
 
 pub fn progress(run: &CommandRun) -> Html {
-    let (text, bars) = run.session().map(|session| session.progress().current()).unwrap_or_default();
+    let (text, bars) = run.session().map_or_default(|session| session.progress().current());
     html! { p.line { (text) } (html::progress_bars(bars)) }
 }
 

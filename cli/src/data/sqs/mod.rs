@@ -70,7 +70,7 @@ async fn purge(session: &Session, ui: &Ui, args: &PurgeArgs) -> CommandResult<Pu
     let found = list(session, &survey, &queue, "").await?.into_iter().find(|found| found.name == queue);
     let found = found.ok_or_else(|| CliError::new(Code::UnknownQueue, "the queue does not exist"))?;
     let count = found.depth.map(|depth| depth.visible + depth.in_flight + depth.delayed);
-    let count = count.map(|count| format!(", {count} at the moment")).unwrap_or_default();
+    let count = count.map_or_default(|count| format!(", {count} at the moment"));
     let step = IrreversibleStep {
         consequences: vec![format!("all messages of {queue} will be deleted{count}")],
         cluster_name: &survey.cluster_name,

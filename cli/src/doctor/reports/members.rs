@@ -104,7 +104,7 @@ fn failing_workers(member: &SurveyedMember) -> Vec<Finding> {
     let Some(facts) = member.facts() else { return Vec::new() };
     let node = &member.entry.name;
     let finding = |FailingWorker { name, group, last_error }: &FailingWorker| {
-        let place = group.map(|group| format!(" in group {group}")).unwrap_or_default();
+        let place = group.map_or_default(|group| format!(" in group {group}"));
         let text = format!("{node}'s worker \"{name}\"{place} keeps failing: {last_error}");
         Finding::new(Code::WorkerFailing, node, text)
     };

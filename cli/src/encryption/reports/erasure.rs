@@ -135,8 +135,7 @@ impl KeptBackup {
             Some(time) => time.clone(),
             None => "you delete it".to_owned(),
         };
-        let problem =
-            self.problem.as_ref().map(|problem| format!(" (not searched: {problem})")).unwrap_or_default();
+        let problem = self.problem.as_ref().map_or_default(|problem| format!(" (not searched: {problem})"));
         format!("{name} in {}, until {until}{problem}", self.target)
     }
 }
@@ -153,7 +152,7 @@ impl Report for ErasureReceipt {
     const KIND: &'static str = "ErasureReceipt";
 
     fn table(&self) -> Table {
-        let reason = non_empty(&self.reason).map(|reason| format!(": {reason}")).unwrap_or_default();
+        let reason = non_empty(&self.reason).map_or_default(|reason| format!(": {reason}"));
         let keys = Vec::from_iter(self.retired_key_ids.iter().map(u32::to_string)).join(", ");
         let absent = if self.existed { "" } else { " (it had no data then)" };
         let table = Table::new()

@@ -190,7 +190,7 @@ fn attestation(survey: &Survey, member: &EncryptionMember) -> Attestation {
     Attestation {
         name: member.name.clone(),
         role: member.role,
-        store_id: entry.map(|entry| entry.store_id.clone()).unwrap_or_default(),
+        store_id: entry.map_or_default(|entry| entry.store_id.clone()),
         attested: member.answered,
         error: member.error.clone(),
         build: member.build.as_ref().map(|build| format!("{} ({})", build.version, build.sha)),

@@ -128,7 +128,7 @@ impl Report for GoalReport {
         let Some(goal) = &self.goal else {
             return Table::new().line(format!("{} has had no goal yet", self.cluster_name));
         };
-        let reason = non_empty(&goal.reason).map(|reason| format!(": {reason}")).unwrap_or_default();
+        let reason = non_empty(&goal.reason).map_or_default(|reason| format!(": {reason}"));
         let table = Table::new().line(goal.line()).line(Cell::new(
             Tone::Dim,
             format!("requested by {} at {}{reason}", goal.actor, goal.requested_at),

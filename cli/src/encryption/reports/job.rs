@@ -172,7 +172,7 @@ impl JobView {
 
     pub fn title(&self) -> String {
         let rate = self.rate.filter(|_| !self.is_over());
-        let limit = rate.map(|rate| format!(", limit {}/s", bytes_text(rate.0))).unwrap_or_default();
+        let limit = rate.map_or_default(|rate| format!(", limit {}/s", bytes_text(rate.0)));
         format!("rewrite {} {}{limit}", self.job_id, self.state)
     }
 

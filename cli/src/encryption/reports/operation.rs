@@ -163,7 +163,7 @@ impl OperationView {
     fn waiting_suffix(&self, separator: &str) -> String {
         let texts: Vec<String> = self.waiting.iter().map(WaitingView::text).collect();
         let text = non_empty(&texts.join("; "));
-        text.map(|text| format!("{separator} waiting for {text}")).unwrap_or_default()
+        text.map_or_default(|text| format!("{separator} waiting for {text}"))
     }
 
     pub fn progress(&self) -> String {
@@ -266,8 +266,8 @@ pub struct OperationReport {
 impl OperationReport {
     fn sentence(&self) -> Cell {
         let (operation, cluster) = (&self.operation, &self.cluster_name);
-        let at = operation.first_index.map(|index| format!(" at index {index}")).unwrap_or_default();
-        let key = operation.key_id.map(|key| format!(" {key} ({})", key_hex(key))).unwrap_or_default();
+        let at = operation.first_index.map_or_default(|index| format!(" at index {index}"));
+        let key = operation.key_id.map_or_default(|key| format!(" {key} ({})", key_hex(key)));
         let already = if operation.changed == Some(false) { "already " } else { "" };
         let text = match (operation.kind, operation.changed) {
             (kind, None) => match operation.state {
@@ -338,7 +338,7 @@ impl Report for OperationReport {
 
     fn short(&self) -> String {
         let operation = &self.operation;
-        let key = operation.key_id.map(|key| format!(" {key}")).unwrap_or_default();
+        let key = operation.key_id.map_or_default(|key| format!(" {key}"));
         format!("{} {}{key}\n", operation.state, operation.operation_id)
     }
 }

@@ -175,7 +175,7 @@ impl EncryptionStatusReport {
         let members: Vec<EncryptionMember> =
             survey.members.iter().map(|surveyed| member(survey, surveyed, replies)).collect();
         let previous_kek = response.and_then(|response| response.previous_kek.as_ref());
-        let keys = response.map(|response| response.keys.as_slice()).unwrap_or_default();
+        let keys = response.map_or_default(|response| response.keys.as_slice());
         let answers = || replies.values().filter_map(|reply| reply.as_ref().ok()?.facts.as_ref());
         let clear_rows = stage.is_some_and(|stage| answers().any(|facts| found_clear_rows(facts, stage)));
         let stage_name = stage.map(|stage| {

@@ -66,7 +66,7 @@ fn not_after_ms(certificate: &X509Certificate<'_>) -> u64 {
 
 fn node(certificate: &X509Certificate<'_>) -> Result<Option<NodeUri>, String> {
     let names = certificate.subject_alternative_name().map_err(|error| error.to_string())?;
-    let names = names.map(|extension| extension.value.general_names.as_slice()).unwrap_or_default();
+    let names = names.map_or_default(|extension| extension.value.general_names.as_slice());
     let mut nodes = names.iter().filter_map(|name| match name {
         GeneralName::URI(uri) => uri.strip_prefix(NODE_URI_PREFIX),
         _ => None,

@@ -153,7 +153,7 @@ impl ReloadingCertificates {
 
     /// The certificate of this node in DER format, without its intermediates.
     pub fn own_certificate(&self) -> Vec<u8> {
-        self.loaded.load().chain.first().map(|own| own.to_vec()).unwrap_or_default()
+        self.loaded.load().chain.first().map_or_default(|own| own.to_vec())
     }
 
     /// Fails if the certificate file belongs to another tool. Blocks the thread.

@@ -60,7 +60,7 @@ impl AuditLine<'_> {
     /// Has no rate limit. Use it for privileged callers, and for audited calls that may have had an effect.
     pub fn write(self) {
         let Self { actor, address, call, subject, request_id, result, reason } = self;
-        let address = address.map(|address| address.to_string()).unwrap_or_default();
+        let address = address.map_or_default(|address| address.to_string());
         let subject = (!subject.is_empty()).then_some(subject);
         let reason = (!reason.is_empty()).then_some(reason);
         tracing::info!(target: AUDIT_TARGET, actor, address, call, subject, request_id, result, reason, "audit");

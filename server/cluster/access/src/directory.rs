@@ -183,7 +183,7 @@ impl UserTable {
                 users_version: self.version.unwrap_or_default(),
             },
             limits: user.limits,
-            usage: same.map(|(_, active)| active.usage.clone()).unwrap_or_default(),
+            usage: same.map_or_default(|(_, active)| active.usage.clone()),
         });
         for (secrets, until) in user.secrets_with_ends() {
             let identity = Identity::User(active.clone());

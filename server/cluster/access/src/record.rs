@@ -149,7 +149,7 @@ impl CallRecord {
         let call = call.trim_start_matches('/').trim_start_matches("elastickv.v1.");
         Self {
             actor: actor.to_owned(),
-            address: address.map(|address| address.to_string()).unwrap_or_default(),
+            address: address.map_or_default(|address| address.to_string()),
             call: call.to_owned(),
             ..Self::default()
         }

@@ -174,7 +174,7 @@ impl Health {
             } else if let Some(reason) = self.failed_replicas.get(&(id, replica.node.clone())) {
                 reason.clone()
             } else {
-                group.problem_of(&replica.node).map(Impairment::to_string).unwrap_or_default()
+                group.problem_of(&replica.node).map_or_default(Impairment::to_string)
             };
         }
     }

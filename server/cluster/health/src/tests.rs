@@ -33,9 +33,7 @@ fn judge(nodes: &[DescribeResponse]) -> Health {
 
 fn change(nodes: &[DescribeResponse], has_removed_members: bool) -> String {
     let change = next_voter_change(&Vec::from_iter(nodes), has_removed_members, DEAD_AFTER_MS);
-    change
-        .map(|change| format!("+{} -{}", change.promote, change.demote.unwrap_or_default()))
-        .unwrap_or_default()
+    change.map_or_default(|change| format!("+{} -{}", change.promote, change.demote.unwrap_or_default()))
 }
 
 #[test]

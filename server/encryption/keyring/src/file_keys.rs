@@ -40,7 +40,7 @@ impl FileKeys {
     }
 
     pub fn secrets(&self) -> FileSecrets {
-        self.loaded.load().as_ref().map(|loaded| loaded.secrets.clone()).unwrap_or_default()
+        self.loaded.load().as_ref().map_or_default(|loaded| loaded.secrets.clone())
     }
 
     pub fn current(&self) -> Option<(KeyId, Arc<FileSecret>)> {

@@ -143,7 +143,7 @@ impl SidecarResync<'_> {
         let reached = records.reached().max(last.and_then(Sidecar::reached)).max(before.map(|it| it.epoch));
         let reached = of_keys.filter_map(|key| self.used(*key)).max().max(reached);
         let margin = reached.map_or(LocalEpoch::ZERO, |last| last.next().unwrap_or(LocalEpoch::EXHAUSTED));
-        let until = self.until.max(before.map(|it| it.until).unwrap_or_default());
+        let until = self.until.max(before.map_or_default(|it| it.until));
         EpochFloor { until, epoch: margin }
     }
 }

@@ -39,7 +39,7 @@ impl EncryptedDir {
     }
 
     pub fn wrapped_keys(&self) -> BTreeMap<KeyId, SidecarKey> {
-        self.wrapped.as_ref().map(|wrapped| wrapped.keys.clone()).unwrap_or_default()
+        self.wrapped.as_ref().map_or_default(|wrapped| wrapped.keys.clone())
     }
 
     /// Returns a file system that decrypts, or `None` if the newest key is missing.

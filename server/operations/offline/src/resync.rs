@@ -61,7 +61,7 @@ impl DataDir {
         let newest =
             [of_leader, hinted, stored].into_iter().flatten().max_by_key(|(found, _)| found.table.index);
         let Some((ReplicatedKeyTable { table, cutovers }, source)) = newest else {
-            let reason = own.store_problem.as_ref().map(ToString::to_string).unwrap_or_default();
+            let reason = own.store_problem.as_ref().map_or_default(ToString::to_string);
             return Err(ResyncError::NoKeyTable { reason });
         };
         let (used, registered) = (own.used_epochs.epochs.clone(), registered.unwrap_or_default());

@@ -393,7 +393,7 @@ impl Repository {
                 time_text(nearest)
             )),
             None => {
-                let id = id.map(|id| format!(" with the id {id}")).unwrap_or_default();
+                let id = id.map_or_default(|id| format!(" with the id {id}"));
                 ErrorKind::TargetMissing.with(format!("{self} contains no complete backup{id}"))
             }
         }

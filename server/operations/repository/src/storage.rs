@@ -160,7 +160,7 @@ fn cause(error: &object_store::Error) -> String {
         return format!("the service has answered {code}");
     }
     let causes = std::iter::successors(Some(error as &dyn Error), |error| (*error).source());
-    let deepest = causes.last().map(ToString::to_string).unwrap_or_default();
+    let deepest = causes.last().map_or_default(ToString::to_string);
     let first_line: String = deepest.lines().next().unwrap_or_default().chars().take(200).collect();
     if text.contains("169.254.169.254") || text.contains("metadata.google.internal") {
         return format!(

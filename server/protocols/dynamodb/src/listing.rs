@@ -148,7 +148,7 @@ impl DynamodbService {
         };
         Ok(EntryPage {
             entries: member::<Vec<Json>>(&page, "/Items").into_iter().flatten().map(entry).collect(),
-            next: page.get("LastEvaluatedKey").map(Json::to_string).unwrap_or_default(),
+            next: page.get("LastEvaluatedKey").map_or_default(Json::to_string),
         })
     }
 

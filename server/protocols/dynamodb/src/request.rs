@@ -386,7 +386,7 @@ mod tests {
         for tag in request.structures("Tags", "Tag").optional().unwrap_or_default() {
             tag.string("Key").one_of(&["a", "b"]).required();
         }
-        request.finish().err().map(|error| error.message.to_string()).unwrap_or_default()
+        request.finish().err().map_or_default(|error| error.message.to_string())
     }
 
     #[test]

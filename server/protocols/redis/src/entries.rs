@@ -70,7 +70,7 @@ impl Value {
     /// The cursor and the elements of a reply to a scan.
     fn page(self) -> (String, Vec<Self>) {
         let mut parts = self.items().into_iter();
-        (parts.next().map(Self::string).unwrap_or_default(), parts.flat_map(Self::items).collect())
+        (parts.next().map_or_default(Self::string), parts.flat_map(Self::items).collect())
     }
 }
 

@@ -78,7 +78,7 @@ async fn pause_after_round(service: &S3Service, began: Instant) {
 async fn all_buckets(service: &S3Service, worker: &Worker) -> Vec<BucketSummary> {
     let mut buckets = Vec::<BucketSummary>::new();
     loop {
-        let after = buckets.last().map(|last| last.name.clone()).unwrap_or_default();
+        let after = buckets.last().map_or_default(|last| last.name.clone());
         let request = ListBuckets {
             after,
             limit: LISTED_BUCKETS,

@@ -212,8 +212,8 @@ impl RaftAdmin for RaftAdminService {
         let last_contact = contacts.min().map_or(0, |age| i64::try_from(age.as_nanos()).unwrap_or(i64::MAX));
         Ok(Response::new(RaftAdminStatusResponse {
             state: state(status.role).into(),
-            leader_id: leader.map(|member| member.name.to_string()).unwrap_or_default(),
-            leader_address: leader.map(|member| member.address.to_string()).unwrap_or_default(),
+            leader_id: leader.map_or_default(|member| member.name.to_string()),
+            leader_address: leader.map_or_default(|member| member.address.to_string()),
             term: status.term.get(),
             commit_index: index(status.committed),
             applied_index: index(status.applied),

@@ -37,8 +37,7 @@ impl TransactionalKv for Node {
             self.store.kv().get(caller.requester(), &key, ReadAt::Newest, Consistency::Linearizable).await;
         let read = read.map_err(|error| self.refusal(error))?;
         let (read_at_index, read_ts, exists) = (read.index.get(), read.at.get(), read.found.is_some());
-        let (value, commit_ts) =
-            read.found.map(|found| (found.value, found.commit_ts.get())).unwrap_or_default();
+        let (value, commit_ts) = read.found.map_or_default(|found| (found.value, found.commit_ts.get()));
         Ok(Response::new(GetResponse { read_at_index, value, exists, commit_ts, read_ts }))
     }
 

@@ -4,7 +4,6 @@ mod commit;
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use elastickv_access::{AuditedCall, CallEffect, Subject};
 use elastickv_proto::v1::txn_server::Txn;
 use elastickv_proto::v1::{
@@ -108,7 +107,7 @@ impl Txn for TxnService {
         let read = read.map_err(|error| self.node.refusal(error))?;
         Ok(Response::new(ScanResponse {
             pairs: read.found.pairs.into_iter().map(pair).collect(),
-            next_token: read.found.next.map_or_else(Bytes::new, |token| token.encode()),
+            next_token: read.found.next.map_or_default(|token| token.encode()),
             ts: read.found.at.get(),
             read_at_index: read.index.get(),
             held_until_ms: read.found.held_until.map_or(0, |until| until.unix_ms()),

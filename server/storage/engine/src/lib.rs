@@ -209,7 +209,7 @@ pub trait View: Send + Sync + std::fmt::Debug {
 pub const SUFFIX_BYTES: usize = 8;
 
 fn split_suffix(key: &[u8]) -> (&[u8], [u8; SUFFIX_BYTES]) {
-    key.split_last_chunk().map_or_else(Default::default, |(prefix, suffix)| (prefix, *suffix))
+    key.split_last_chunk().map_or_default(|(prefix, suffix)| (prefix, *suffix))
 }
 
 pub trait Engine: Send + Sync + std::fmt::Debug + 'static {

@@ -111,7 +111,7 @@ impl<'h> VersionChecker<'h, '_> {
 
     fn key(&mut self, key: Key, reads: &[(u32, &[Element])]) -> KeyVersions {
         let longest = reads.iter().max_by_key(|(_, list)| list.len());
-        let order = longest.map(|&(reader, list)| self.order(key, reader, list)).unwrap_or_default();
+        let order = longest.map_or_default(|&(reader, list)| self.order(key, reader, list));
         let mut readers = Vec::new();
         for &(reader, list) in reads {
             self.report_own_appends(key, reader, list);
@@ -123,8 +123,8 @@ impl<'h> VersionChecker<'h, '_> {
             self.order(key, reader, list);
             let longest_reader = longest.map_or(reader, |(reader, _)| *reader);
             self.findings.note(Anomaly::DivergedLists, || {
-                let expected = order.get(same).map_or_else(String::new, |(element, _)| element.to_string());
-                let actual = list.get(same).map_or_else(String::new, Element::to_string);
+                let expected = order.get(same).map_or_default(|(element, _)| element.to_string());
+                let actual = list.get(same).map_or_default(Element::to_string);
                 format!(
                     "{key}, after {same} elements: T{longest_reader} read {expected}, T{reader} read {actual}"
                 )
@@ -140,8 +140,7 @@ impl<'h> VersionChecker<'h, '_> {
             let writer = self.writers.get(&(key, element)).copied();
             if !before.insert(element) {
                 self.findings.note(Anomaly::DuplicateAppend, || {
-                    let by =
-                        writer.map_or_else(String::new, |writer| format!(", appended once, by T{writer},"));
+                    let by = writer.map_or_default(|writer| format!(", appended once, by T{writer},"));
                     format!("{key}: {element}{by} is twice in the list that T{reader} read")
                 });
                 return (element, None);
@@ -164,7 +163,7 @@ impl<'h> VersionChecker<'h, '_> {
     }
 
     fn report_own_appends(&mut self, key: Key, reader: u32, list: &[Element]) {
-        let own = self.history.get(reader as usize).map(|txn| txn.appends.as_slice()).unwrap_or_default();
+        let own = self.history.get(reader as usize).map_or_default(|txn| txn.appends.as_slice());
         for (_, element) in
             own.iter().filter(|(appended_key, element)| *appended_key == key && list.contains(element))
         {

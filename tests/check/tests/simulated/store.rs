@@ -19,7 +19,7 @@ impl<V: Clone + Default> SimulatedStore<V> {
 
     pub fn read(&self, key: u64, at: CommitNumber) -> V {
         let versions = self.versions.get(&key).into_iter().flatten();
-        versions.rev().find(|(commit, _)| *commit <= at).map(|(_, value)| value.clone()).unwrap_or_default()
+        versions.rev().find(|(commit, _)| *commit <= at).map_or_default(|(_, value)| value.clone())
     }
 
     /// The last commit that wrote the key, or zero.

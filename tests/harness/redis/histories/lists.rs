@@ -149,7 +149,7 @@ impl HistoryClient {
     async fn run_script(&mut self, steps: &[Step]) -> Result<Lists> {
         let mut command = vec!["EVAL".to_owned(), SCRIPT.to_owned(), steps.len().to_string()];
         command.extend(steps.iter().map(|(key, _)| name(*key)));
-        command.extend(steps.iter().map(|(_, element)| element.map(encode).unwrap_or_default()));
+        command.extend(steps.iter().map(|(_, element)| element.map_or_default(encode)));
         decode_all(steps, self.call(command).await?.items()?)
     }
 }

@@ -28,7 +28,7 @@ async fn errors_of_outside_faults_match_their_transcripts() -> Result<()> {
     let accept = format!("cluster accept-clocks {YES}");
 
     let is_scrubbed = async || {
-        let groups = node.client().describe().await.map(|node| node.groups).unwrap_or_default();
+        let groups = node.client().describe().await.map_or_default(|node| node.groups);
         groups.iter().any(|group| group.damage.as_ref().is_some_and(|damage| damage.scrubbed_ms.is_some()))
     };
     cluster.kill(&[node.index])?;

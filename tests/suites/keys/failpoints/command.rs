@@ -79,7 +79,7 @@ impl KeyCommand {
 
     /// Send the request to a node. `id` is the optional operation id, which most operators omit.
     pub async fn send(self, client: &NodeClient, id: Option<Uuid>) -> CallResult<KeyCommandOutcome> {
-        let operation_id = id.map(|id| Bytes::copy_from_slice(id.as_bytes())).unwrap_or_default();
+        let operation_id = id.map_or_default(|id| Bytes::copy_from_slice(id.as_bytes()));
         let operation = match self {
             Bootstrap => {
                 let request = BootstrapEncryptionRequest { operation_id, ..Default::default() };

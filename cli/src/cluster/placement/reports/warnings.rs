@@ -78,7 +78,7 @@ fn broken_replicas(status: &v1::PlacementStatus, node: &v1::NodePlacement) -> Op
 
 fn stuck(work: &v1::Activity) -> Warning {
     let ActivityView { description, error, .. } = work.into();
-    let error = error.map(|error| format!(": {error}")).unwrap_or_default();
+    let error = error.map_or_default(|error| format!(": {error}"));
     let text = format!("\"{description}\" makes no progress{error}");
     Warning::new(Code::PlacementStands, text).about(format!("group-{}", work.group_id))
 }

@@ -99,7 +99,7 @@ impl Report for DeleteRangeReport {
     const KIND: &'static str = "KvDeleteRange";
 
     fn table(&self) -> Table {
-        let ts = self.commit_ts.map(|ts| format!("   timestamp {ts}")).unwrap_or_default();
+        let ts = self.commit_ts.map_or_default(|ts| format!("   timestamp {ts}"));
         Table::new().line(format!("{}{ts}", self.so_far()))
     }
 

@@ -52,7 +52,7 @@ impl Report for GetReport {
     }
 
     fn short(&self) -> String {
-        self.value.as_ref().map(|value| value.shown() + "\n").unwrap_or_default()
+        self.value.as_ref().map_or_default(|value| value.shown() + "\n")
     }
 
     /// Prints only the value, except with `-o wide`.
@@ -117,7 +117,7 @@ impl Report for DeleteReport {
 }
 
 fn at(index: Decimal, ts: Option<Decimal>) -> String {
-    let ts = ts.map(|ts| format!("   timestamp {ts}")).unwrap_or_default();
+    let ts = ts.map_or_default(|ts| format!("   timestamp {ts}"));
     format!(" at index {index}{ts}")
 }
 
@@ -160,7 +160,7 @@ impl Report for ScanReport {
             return Table::new().line(Cell::new(Tone::Dim, "no keys"));
         }
         let grid = Grid::of(&self.pairs).left("KEY", Always, |pair| pair.key.shown());
-        let value = |pair: &KeyValuePair| pair.value.as_ref().map(DisplayBytes::shown).unwrap_or_default();
+        let value = |pair: &KeyValuePair| pair.value.as_ref().map_or_default(DisplayBytes::shown);
         Table::new().grid(match self.keys_only {
             true => grid,
             false => grid.left("VALUE", Always, value).may_be_cut(24),

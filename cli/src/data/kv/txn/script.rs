@@ -63,7 +63,7 @@ pub fn read(script: &[u8], notation: &NotationArgs) -> Result<Vec<ScriptStep>, C
 fn step(line: usize, text: &[u8], notation: &NotationArgs) -> Result<ScriptStep, String> {
     let words = words(text)?;
     let mut words = words.iter();
-    let verb = words.next().filter(|word| !word.quoted).map(|word| word.bytes.as_slice()).unwrap_or_default();
+    let verb = words.next().filter(|word| !word.quoted).map_or_default(|word| word.bytes.as_slice());
     if !matches!(verb, b"get" | b"check" | b"put" | b"delete") {
         return Err("it must start with get, check, put or delete".to_owned());
     }

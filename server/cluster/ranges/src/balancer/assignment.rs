@@ -123,7 +123,7 @@ impl ControlLeader {
         }
         let boundary = |number: usize| {
             let sample = samples.get(number * samples.len() / groups.len()).filter(|_| number > 0);
-            sample.map(|key| Bytes::copy_from_slice(partition_of(key))).unwrap_or_default()
+            sample.map_or_default(|key| Bytes::copy_from_slice(partition_of(key)))
         };
         for (number, &group) in groups.iter().enumerate() {
             let span = Span { start: boundary(number), end: boundary(number + 1) };

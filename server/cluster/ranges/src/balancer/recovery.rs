@@ -147,7 +147,7 @@ impl ControlLeader {
 
     async fn remove_all_replicas(&self, group: GroupId) -> Result<(), RangesError> {
         tracing::warn!(%group, "a recovery gives up a group that has no replica left");
-        let replicas = self.catalog().groups.get(&group).map(|it| it.replicas.clone()).unwrap_or_default();
+        let replicas = self.catalog().groups.get(&group).map_or_default(|it| it.replicas.clone());
         for (node, replica) in replicas {
             self.propose(CatalogCommand::RemoveReplica { group, node, replica: replica.id }).await?;
         }

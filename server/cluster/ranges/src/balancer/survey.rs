@@ -67,7 +67,7 @@ impl ObservedMember {
     }
 
     pub fn zone(&self) -> String {
-        self.report.as_ref().map(|report| report.node.zone.clone()).unwrap_or_default()
+        self.report.as_ref().map_or_default(|report| report.node.zone.clone())
     }
 }
 

@@ -220,7 +220,7 @@ impl Journal {
         }
         let now_ms = router.groups().control().clock().wall_time().unix_ms();
         let me = router.members().into_iter().find(|member| member.is_me);
-        let node = me.map(|me| me.name.to_string()).unwrap_or_default();
+        let node = me.map_or_default(|me| me.name.to_string());
         let (drafts, records): (Vec<_>, Vec<_>) = drafts
             .into_iter()
             .filter_map(|draft| {

@@ -129,7 +129,7 @@ impl Sidecar {
             load: last.map_or(load, |last| last.load),
             applied: table.index,
             storage_cutover: table.storage_cutover,
-            raft_cutovers: last.map(|last| last.raft_cutovers.clone()).unwrap_or_default(),
+            raft_cutovers: last.map_or_default(|last| last.raft_cutovers.clone()),
             active,
             epoch_floor,
             keys,

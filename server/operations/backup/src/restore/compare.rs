@@ -100,7 +100,7 @@ impl CompareRows {
             Some(_) => group.memory().record_background(memory_bytes),
             None => group.memory().wait_for_background(memory_bytes).await,
         };
-        let start = request.spans.iter().next().map(|span| span.start.clone()).unwrap_or_default();
+        let start = request.spans.iter().next().map_or_default(|span| span.start.clone());
         let mut window = download.window(start, window_bytes);
         let spans = request.spans.intersection(&window.clone().into());
         let values = download.values(&self.0, (&request.backup, &request.download), &spans).await?;
@@ -134,7 +134,7 @@ impl CompareRows {
                 read_page(group, &spans, Selection::ValuesToReplace { at, unexpired_at: now }, &from)?;
             let end = next.as_ref().map(|next| RowKey::decode(next)).transpose();
             let end = end.map_err(|reason| group_unavailable(group.id(), reason))?.map(|row| row.user_key);
-            let later = end.as_ref().map(|end| wanted.split_off(end)).unwrap_or_default();
+            let later = end.as_ref().map_or_default(|end| wanted.split_off(end));
             let differences = in_place(|| comparison.of_page(stored, std::mem::replace(&mut wanted, later)))?;
             if let Some(writer) = request.writer {
                 writer.write(group, &differences).await?;

@@ -298,7 +298,7 @@ impl Backups {
 
     /// The keys of a restore, according to the catalog.
     fn owners(&self, restore: &RunningRestore) -> KeysByGroup {
-        let unowned = restore.new_group.as_ref().map(|(_, spans)| spans.clone()).unwrap_or_default();
+        let unowned = restore.new_group.as_ref().map_or_default(|(_, spans)| spans.clone());
         let mut owners = self.store().groups().catalog().keys_by_group(&restore.spans.without(&unowned));
         owners.extend(restore.new_group.clone());
         owners

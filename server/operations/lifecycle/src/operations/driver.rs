@@ -132,7 +132,7 @@ impl Operations {
         let mut memory = LeaderMemory::default();
         let mut last_usage_check = self.parts.clock.now();
         let mut last_job_check = last_usage_check;
-        let mut to_rotate = self.parts.rotate_older_than.map_or_else(Vec::new, |_| Purpose::ALL.to_vec());
+        let mut to_rotate = self.parts.rotate_older_than.map_or_default(|_| Purpose::ALL.to_vec());
         let mut last_attempt = None;
         loop {
             self.run_operation(&mut memory).await;

@@ -31,7 +31,7 @@ pub fn judge(gate: Gate, view: &ClusterView, reports: &[MemberReport], unix_ms: 
         gate,
         view,
         probed: has_probe(view, &reports),
-        last_encrypted: gate.key().map(|key| retirement::last_encrypted(&reports, key)).unwrap_or_default(),
+        last_encrypted: gate.key().map_or_default(|key| retirement::last_encrypted(&reports, key)),
     };
     let members: Vec<_> =
         reports.iter().map(|report| MemberChecks::judge(&context, report).with_groups(view)).collect();

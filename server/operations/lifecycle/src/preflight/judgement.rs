@@ -30,7 +30,7 @@ pub struct GateFinding {
 impl GateFinding {
     /// The problem and the affected ranges. Empty if there is no problem.
     pub fn message(&self) -> String {
-        let problem = self.problem.as_ref().map(ToString::to_string).unwrap_or_default();
+        let problem = self.problem.as_ref().map_or_default(ToString::to_string);
         let groups: Vec<_> = self.groups.iter().map(ToString::to_string).collect();
         if groups.is_empty() { problem } else { format!("{problem} ({})", groups.join("; ")) }
     }

@@ -239,7 +239,7 @@ fn version2_texts(
         let separator = if suffix.is_empty() { '?' } else { '&' };
         suffix += &format!("{separator}{name}{}{value}", if value.is_empty() { "" } else { "=" });
     }
-    let path = host_bucket.map(|bucket| format!("/{bucket}")).unwrap_or_default() + request.uri.path();
+    let path = host_bucket.map_or_default(|bucket| format!("/{bucket}")) + request.uri.path();
     // Clients sign the path of a bucket with or without a final slash.
     let with_slash = (path.len() > 1 && path.matches('/').count() == 1).then(|| format!("{path}/"));
     let text = |path: String| [&head, path.as_bytes(), suffix.as_bytes()].concat();

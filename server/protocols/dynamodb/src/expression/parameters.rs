@@ -139,7 +139,7 @@ impl Expressions {
 
     /// Checks how the filter of a Query or Scan uses key attributes.
     pub fn check_filter(&self, table: &Table, index: Option<&Index>) -> Result<()> {
-        let paths = self.condition.as_ref().map(Condition::paths).unwrap_or_default();
+        let paths = self.condition.as_ref().map_or_default(Condition::paths);
         let key = index.map_or(&table.key, |index| &index.key);
         let keys = paths.iter().map(|path| &path.attribute).filter(|name| key.contains(name));
         if let Some(name) = keys.min().filter(|_| self.key_condition.is_some()) {

@@ -47,7 +47,7 @@ fn update(text: &str, item: &Item) -> Result<Item> {
 
 #[track_caller]
 fn assert_error<T>(result: Result<T>, expected: &str) {
-    let message = result.err().map(|error| error.message).unwrap_or_default();
+    let message = result.err().map_or_default(|error| error.message);
     assert!(message.contains(expected), "expected {expected:?}, got {message:?}");
 }
 

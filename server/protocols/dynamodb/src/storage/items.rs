@@ -113,8 +113,7 @@ impl<'a> Database<'a> {
             [old, new].map(|item| item.map(|item| ItemRow::of_table(table, item)).transpose());
         let old_row = old_row?;
         let new_row = new_row?;
-        let item_row =
-            old_row.as_ref().or(new_row.as_ref()).map(|entry| entry.key.clone()).unwrap_or_default();
+        let item_row = old_row.as_ref().or(new_row.as_ref()).map_or_default(|entry| entry.key.clone());
         let sizes = self.replace((table, &item_row), table.dataset, old_row, new_row)?;
         let mut written = WrittenBytes { table: sizes.into_iter().sum(), indexes: Vec::new() };
         for (position, index) in table.indexes.iter().enumerate() {

@@ -26,7 +26,7 @@ impl DatasetUsage {
 }
 
 fn parse(row: Option<Row>) -> Result<Vec<(DatasetId, DatasetUsage)>> {
-    let mut value = row.map(|row| row.value).unwrap_or_default();
+    let mut value = row.map_or_default(|row| row.value);
     let mut counters = Vec::new();
     while !value.is_empty() {
         let mut next = || value.try_get_u64().map_err(|_| Error::damaged("the size of a table"));

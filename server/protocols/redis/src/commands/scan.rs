@@ -62,7 +62,7 @@ impl ScanOptions {
 
     /// All matching names start with these bytes.
     fn prefix(&self) -> Bytes {
-        self.pattern.as_ref().map(Matcher::prefix).unwrap_or_default()
+        self.pattern.as_ref().map_or_default(Matcher::prefix)
     }
 }
 

@@ -136,7 +136,7 @@ impl SlotDirectory {
         let groups = router.groups().all();
         let led = groups.iter().filter_map(|group| Some((group.id(), group.handle().leading_term()?)));
         (
-            self.own_address.as_ref().map(ToString::to_string).unwrap_or_default(),
+            self.own_address.as_ref().map_or_default(ToString::to_string),
             led.collect(),
             router.groups().catalog().version,
         )

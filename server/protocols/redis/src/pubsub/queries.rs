@@ -69,7 +69,7 @@ impl PubSub {
         permissions: Option<Permissions>,
     ) -> Result<BTreeSet<Bytes>> {
         let matcher = pattern.map(glob::Matcher::new).transpose()?;
-        let prefix = matcher.as_ref().map(glob::Matcher::prefix).unwrap_or_default();
+        let prefix = matcher.as_ref().map_or_default(glob::Matcher::prefix);
         let filter = NameFilter { kind, prefix, permissions };
         let _turn = self.listing.lock().await;
         let mut names = filter.select(&self.subscribers);

@@ -152,14 +152,14 @@ impl Interpreter {
         if succeeded {
             return Ok(convert::to_reply(lua, &value, calls::protocol(is_resp3))?);
         }
-        let location = location.map(|location| format!(", on @{location}")).unwrap_or_default();
+        let location = location.map_or_default(|location| format!(", on @{location}"));
         Ok(Reply::error(format!("{} script: {name}{location}.", errors::uncaught(lua, value)?)))
     }
 
     fn compile(&self, code: &[u8], chunk_name: &str, error_prefix: &str) -> Result<Function> {
         let (function, problem): (Option<Function>, Option<LuaString>) =
             self.compile.call((self.lua.create_string(code)?, chunk_name))?;
-        let problem = problem.map(|text| text.to_string_lossy()).unwrap_or_default();
+        let problem = problem.map_or_default(|text| text.to_string_lossy());
         function.ok_or_else(|| CommandError::new(format!("{error_prefix}: {problem}")))
     }
 }

@@ -263,7 +263,7 @@ impl CollectionRoot {
     pub fn encode(&self, name: &[u8]) -> Bytes {
         let parts = || std::iter::once(&self.metadata).chain(self.trees.iter().map(Page::bytes));
         let mut out = begin_root(self.key_type, name, 64 + parts().map(Bytes::len).sum::<usize>());
-        out.put_slice(&self.id.map(|id| id.0).unwrap_or_default());
+        out.put_slice(&self.id.map_or_default(|id| id.0));
         out.put_u64(self.next_page);
         out.put_u64(self.expire_at.unwrap_or(0));
         out.put_u64(self.content_expires_at.unwrap_or(0));

@@ -82,7 +82,7 @@ pub(super) fn may_write(grants: &Permissions, queue: &str) -> bool {
 
 fn load_tasks(rows: &Transaction, queue: QueueId) -> Result<Vec<MoveTask>> {
     let history = get::<MoveHistory>(rows, &queue.record(DirectoryRow::MoveTasks, &[]))?;
-    Ok(history.map_or_else(Vec::new, |history| history.tasks))
+    Ok(history.map_or_default(|history| history.tasks))
 }
 
 fn save_tasks(rows: &Transaction, queue: QueueId, tasks: Vec<MoveTask>) -> Result<()> {

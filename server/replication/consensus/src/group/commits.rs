@@ -104,7 +104,7 @@ impl CommitRecord {
     fn of_term(&mut self, term: Term, applied_end: LogIndex) -> &mut TermProgress {
         self.leading.take_if(|progress| progress.term != term);
         let first_wait = self.first_wait.filter(|(of_term, _)| *of_term == term);
-        let durations = first_wait.map(|(_, wait)| RecentWaits::after(wait)).unwrap_or_default();
+        let durations = first_wait.map_or_default(|(_, wait)| RecentWaits::after(wait));
         self.leading.get_or_insert_with(|| TermProgress::new(term, applied_end, durations))
     }
 }

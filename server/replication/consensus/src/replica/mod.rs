@@ -158,7 +158,7 @@ pub struct Replica {
 /// The member ids in a record. If the record is invalid, the set is empty, and opening the group reports the error.
 fn members_of(record: &MembershipRecord) -> BTreeSet<FullNodeId> {
     let membership = crate::entry::decode_membership(record.body.clone());
-    membership.map(|membership| membership.members.into_keys().collect()).unwrap_or_default()
+    membership.map_or_default(|membership| membership.members.into_keys().collect())
 }
 
 impl Replica {

@@ -22,7 +22,7 @@ impl Snapshots {
         let Ok(names) = self.files.list(&self.dir) else { return Some(LogIndex::default()) };
         let files = names.iter().filter(|name| name.ends_with(INCOMING) || finished_id(name).is_some());
         let heads = files.map(|name| read_snapshot_head(&*self.files, &self.dir.join(name), self.group));
-        let stored = heads.map(|head| head.map(|head| control_position(&head)).unwrap_or_default()).min();
+        let stored = heads.map(|head| head.map_or_default(|head| control_position(&head))).min();
         [building, stored, self.oldest_sent()].into_iter().flatten().min()
     }
 }

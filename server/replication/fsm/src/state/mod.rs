@@ -152,7 +152,7 @@ impl GroupState {
 
     /// Only the control group knows the cluster version. Other groups return the first version.
     pub fn cluster_version(&self) -> ClusterVersion {
-        self.control.as_deref().map(|control| control.cluster_version).unwrap_or_default()
+        self.control.as_deref().map_or_default(|control| control.cluster_version)
     }
 }
 

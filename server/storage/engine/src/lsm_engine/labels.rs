@@ -15,7 +15,7 @@ impl FileLabels {
     /// Learns the labels of the tables that `path` lists. Has no effect unless that file is a readable manifest.
     pub fn learn_from(&mut self, files: &dyn Files, path: &Path) {
         let Some(dir) = path.parent().filter(|_| path.ends_with(manifest::FILE)) else { return };
-        for entry in manifest::read(files, dir).map(|(entries, _)| entries).unwrap_or_default() {
+        for entry in manifest::read(files, dir).map_or_default(|(entries, _)| entries) {
             let tree = dir.join(KEYSPACES).join(entry.id.to_string());
             for info in entry.runs.iter().flatten().map(|table| &table.info) {
                 self.0.insert(tree.join(TABLES).join(info.id.to_string()), info.checksum);

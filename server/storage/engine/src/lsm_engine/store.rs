@@ -190,8 +190,7 @@ impl LsmStore {
         trees
             .get(&tree.name)
             .filter(|version| version.tree.id == tree.id)
-            .map(|version| version.levels.clone())
-            .unwrap_or_default()
+            .map_or_default(|version| version.levels.clone())
     }
 
     /// Runs a change. A failure becomes a permanent fault, unless the cause is a full disk.

@@ -59,8 +59,7 @@ impl JobPart {
         let log_encrypted = matches!(phase, Some(RewritePhase::Done { log_encrypted: true }));
         let done = matches!(phase, Some(RewritePhase::Done { .. }));
         let under = at.as_ref().map(|at| at.under);
-        let (total, finished, undecryptable) =
-            at.map_or_else(Default::default, |at| (at.total, at.done, at.undecryptable));
+        let (total, finished, undecryptable) = at.map_or_default(|at| (at.total, at.done, at.undecryptable));
         Self {
             job: job.id(),
             activity: status.activity.to_owned(),

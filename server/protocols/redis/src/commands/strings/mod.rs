@@ -98,7 +98,7 @@ impl<'a> StringUpdate<'a> {
 
 /// The string of a key. A missing key is an empty string.
 pub(super) fn value_or_empty(db: Database<'_>, key: &Bytes) -> Result<Bytes> {
-    Ok(db.string(key)?.map(|string| string.value).unwrap_or_default())
+    Ok(db.string(key)?.map_or_default(|string| string.value))
 }
 
 /// Like [`index_range`], but an end before the string selects the first element, as in Redis.

@@ -186,7 +186,7 @@ impl GroupHandle {
     async fn check_admission(&self, admission: MemberAdmission) -> Result<Term, MembershipChangeError> {
         let term = self.wait_until_ready_to_lead().await?;
         let control = self.applied().state.control.clone();
-        match control.as_deref().map(MemberAdmission::at).unwrap_or_default() == admission {
+        match control.as_deref().map_or_default(MemberAdmission::at) == admission {
             true => Ok(term),
             false => Err(MembershipChangeError::AdmissionExpired),
         }

@@ -197,7 +197,7 @@ pub(super) fn truncate_conflicting(
 }
 
 fn log_behind(dir: &str, log: &Log, applied: LogId) -> OpenGroupError {
-    let file = log.current_file().map(|path| path.display().to_string()).unwrap_or_default();
+    let file = log.current_file().map_or_default(|path| path.display().to_string());
     OpenGroupError::LogBehindStore { file, dir: dir.to_owned(), last_log: display_id(log.last_id()), applied }
 }
 

@@ -101,7 +101,7 @@ impl GcProgress {
     }
 
     fn encode(&self) -> Bytes {
-        let cursor = self.cursor.as_ref().map(GcCursor::encode).unwrap_or_default();
+        let cursor = self.cursor.as_ref().map_or_default(GcCursor::encode);
         let mut out = BytesMut::with_capacity(FIXED_BYTES + cursor.len());
         out.put_u8(VERSION);
         out.put_u64(self.generation.get());

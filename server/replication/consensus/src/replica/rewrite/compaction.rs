@@ -100,7 +100,7 @@ impl ValueRewriter for RowRewriter {
 
 impl RunningCompaction {
     pub fn done(&self) -> RowAmount {
-        self.current.lock().as_ref().map_or_else(RowAmount::default, |running| running.done())
+        self.current.lock().as_ref().map_or_default(|running| running.done())
     }
 
     /// Waits for compactions that still encrypt with a replaced key. The key change has already cancelled them.

@@ -99,8 +99,7 @@ impl TableFile {
     pub(super) fn create(tree: &Arc<KeyspaceTree>, entries: &[Entry]) -> lsm_tree::Result<Self> {
         assert!(entries.is_sorted_by(|left, right| left.key < right.key), "the keys of a table must ascend");
         let key_list = key_list::encode(entries, tree.is_mirrored())?;
-        let key_of =
-            |entry: Option<&Entry>| entry.map_or_else(Bytes::new, |entry| Bytes::copy_from_slice(&entry.key));
+        let key_of = |entry: Option<&Entry>| entry.map_or_default(|entry| Bytes::copy_from_slice(&entry.key));
         let info = TableInfo {
             id: tree.next_table_id.fetch_add(1, Ordering::Relaxed),
             first: key_of(entries.first()),
