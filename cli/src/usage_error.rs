@@ -38,7 +38,7 @@ fn to_cli_error(line: &[OsString], error: &clap::Error) -> CliError {
     let text = error.render().to_string();
     let lines: Vec<&str> = text.lines().map(str::trim).collect();
     let first = lines.iter().take_while(|line| !line.is_empty()).copied().collect::<Vec<_>>().join(" ");
-    let first = first.strip_prefix("error: ").unwrap_or(&first).to_owned();
+    let first = first.trim_prefix("error: ").to_owned();
     let tip = lines.iter().find_map(|line| line.strip_prefix("tip: "));
     let possible =
         lines.iter().find(|line| line.starts_with("[possible values")).filter(|line| !first.contains(*line));

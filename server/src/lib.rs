@@ -100,8 +100,7 @@ mod tests {
 
     #[test]
     fn each_module_uses_only_the_modules_above_it() {
-        let declared =
-            |line: &'static str| line.trim_start_matches("pub ").strip_prefix("mod ")?.strip_suffix(';');
+        let declared = |line: &'static str| line.trim_start_matches("pub ").strip_circumfix("mod ", ';');
         let mut modules: Vec<_> = include_str!("lib.rs").lines().filter_map(declared).collect();
         modules.dedup();
         for (position, module) in modules.iter().enumerate() {

@@ -29,7 +29,7 @@ impl FromStr for RateLimit {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        match (text, size(text.strip_suffix("/s").unwrap_or(text))) {
+        match (text, size(text.trim_suffix("/s"))) {
             ("unlimited", _) => Ok(RateLimit(None)),
             (_, Some(bytes)) => Ok(RateLimit(Some(bytes.get()))),
             _ => Err(format!("{text:?} is not a rate, such as 20MiB/s, 512KiB/s or unlimited")),

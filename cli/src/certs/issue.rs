@@ -85,7 +85,7 @@ pub fn client(args: &ClientCertificateArgs, now_ms: u64) -> Result<CredentialRep
 fn host_name(host: &str) -> Result<&str, CliError> {
     let plain = |letter: char| letter.is_ascii_alphanumeric() || matches!(letter, '-' | '.' | '_');
     // A wildcard covers the buckets of an S3 domain.
-    let name = host.strip_prefix("*.").unwrap_or(host);
+    let name = host.trim_prefix("*.");
     match !name.is_empty() && host.len() <= 253 && name.chars().all(plain) {
         true => Ok(host),
         false => Err(CliError::new(Code::BadName, format!("{host:?} is not a host name or an address"))

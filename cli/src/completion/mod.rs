@@ -95,7 +95,7 @@ pub fn script(shell: Shell) -> Vec<u8> {
 }
 
 pub fn run(args: &CompletionsArgs) -> CommandOutput<CompletionsReport> {
-    let script = String::from_utf8_lossy(&script(args.shell)).into_owned();
+    let script = String::from_utf8_lossy_owned(script(args.shell));
     CommandOutput::read(CompletionsReport { shell: args.shell.to_string(), script })
 }
 

@@ -29,8 +29,8 @@ impl Code {
     /// Finds a code from user input, such as `EK-1003`, `ek1003`, `1003` or `NoQuorum`.
     pub fn find(text: &str) -> Option<Code> {
         let upper = text.trim().to_ascii_uppercase();
-        let digits = upper.strip_prefix("EK").unwrap_or(&upper);
-        let number: Option<u16> = digits.strip_prefix('-').unwrap_or(digits).parse().ok();
+        let digits = upper.trim_prefix("EK");
+        let number: Option<u16> = digits.trim_prefix('-').parse().ok();
         let matches =
             |entry: &CatalogueEntry| entry.name.eq_ignore_ascii_case(&upper) || number == Some(entry.number);
         Self::ALL.iter().copied().find(|code| matches(code.entry()))

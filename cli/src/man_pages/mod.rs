@@ -60,7 +60,7 @@ fn add_command_pages(command: Command, pages: &mut Vec<GeneratedFile>) {
     // Legends and examples are preformatted: keep their line breaks.
     let page = command
         .get_arguments()
-        .fold(String::from_utf8_lossy(&bytes).into_owned(), with_value)
+        .fold(String::from_utf8_lossy_owned(bytes), with_value)
         .replacen(".SH EXTRA\n", ".SH NOTES AND EXAMPLES\n.nf\n", 1)
         .replacen(".SH VERSION\n", ".fi\n.SH VERSION\n", 1);
     pages.push(GeneratedFile { name: man.get_filename(), bytes: page.into_bytes() });

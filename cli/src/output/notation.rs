@@ -134,7 +134,7 @@ impl Serialize for DisplayBytes {
 
 fn read_hex(text: &str) -> Result<Vec<u8>, NotationError> {
     let bare = text.trim();
-    let bare = bare.strip_prefix("0x").unwrap_or(bare);
+    let bare = bare.trim_prefix("0x");
     hex::decode(bare).map_err(|error| match error {
         hex::FromHexError::OddLength => NotationError::Hex("an odd number of digits"),
         _ => NotationError::Hex("digits are 0-9 and a-f"),

@@ -55,7 +55,7 @@ pub fn render(node: &Node) -> Result<String, std::fmt::Error> {
 /// differs only in one way: the comments of a counter name it with its suffix.
 fn to_prometheus_format(open_metrics: &str) -> String {
     fn counter_in(line: &str) -> Option<&str> {
-        line.strip_prefix("# TYPE ")?.strip_suffix(" counter")
+        line.strip_circumfix("# TYPE ", " counter")
     }
     let (mut text, mut lines) = (String::new(), open_metrics.lines().peekable());
     while let Some(line) = lines.next() {

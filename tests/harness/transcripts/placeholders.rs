@@ -102,7 +102,7 @@ fn is_amount(token: &str) -> bool {
 
 /// Whether a token is an id, a digest or a build id. Ordinary words are too short or contain letters after `f`.
 fn is_hex(token: &str) -> bool {
-    let digits = token.strip_prefix("0x").unwrap_or(token);
+    let digits = token.trim_prefix("0x");
     let long = token.len() > digits.len() || digits.len() >= 8;
     long && !digits.is_empty() && digits.chars().all(|character| character.is_ascii_hexdigit())
 }

@@ -96,7 +96,7 @@ impl Framework {
             return Err(PermanentError(format!("{ended}\n{}", self.process.log_tail())).into());
         }
         let text = fs::read_to_string(&self.event_file)?;
-        let number = |line: &str| line.strip_prefix(kind)?.strip_suffix('\n')?.trim().parse().ok();
+        let number = |line: &str| line.strip_circumfix(kind, '\n')?.trim().parse().ok();
         Ok(text.split_inclusive('\n').filter_map(number).collect())
     }
 

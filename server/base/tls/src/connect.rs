@@ -153,7 +153,7 @@ async fn connect_tcp(uri: &Uri) -> io::Result<TcpStream> {
 
 /// Removes the brackets around an IPv6 address.
 fn strip_brackets(host: &str) -> &str {
-    host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host)
+    host.strip_circumfix('[', ']').unwrap_or(host)
 }
 
 /// The TLS settings of a client: trusted certificate authorities, and an optional client certificate.

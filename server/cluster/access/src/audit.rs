@@ -28,7 +28,7 @@ pub struct AuditLine<'a> {
 fn name_in(actor: &str) -> &str {
     let (first_word, login) = actor.split_once(' ').unwrap_or((actor, ""));
     match first_word.split_once(':') {
-        Some(("role", _)) => login.strip_prefix('(').and_then(|rest| rest.strip_suffix(')')).unwrap_or(login),
+        Some(("role", _)) => login.strip_circumfix('(', ')').unwrap_or(login),
         Some((_, name)) => name,
         None => "",
     }

@@ -122,7 +122,7 @@ impl<'a> Resource<'a> {
                 ResourceKind::Redis(Some(database.ok_or_else(invalid)?))
             }
         };
-        let name = pattern.strip_suffix('*').unwrap_or(pattern);
+        let name = pattern.trim_suffix('*');
         let is_special = |letter: char| matches!(letter, '*' | '?') || letter.is_control();
         if pattern.is_empty() || name.len() > MAX_NAME_BYTES || name.contains(is_special) {
             return Err(format!(

@@ -49,9 +49,7 @@ impl SharingRules {
 
     /// The text and the prefix of each quota for gRPC keys.
     pub fn key_prefixes(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.quotas
-            .keys()
-            .filter_map(|text| Some((text.as_str(), text.strip_prefix("kv:")?.strip_suffix('*')?)))
+        self.quotas.keys().filter_map(|text| Some((text.as_str(), text.strip_circumfix("kv:", '*')?)))
     }
 
     pub fn apply(&mut self, change: &SharingChange) -> Result<(), String> {

@@ -43,7 +43,7 @@ impl FromStr for KekUri {
 
 /// Accepts `/path` and `///path`. Refuses anything that could be a query or a fragment.
 fn path(rest: &str) -> Option<PathBuf> {
-    let path = rest.strip_prefix("//").unwrap_or(rest);
+    let path = rest.trim_prefix("//");
     let plain = !path.contains(['?', '#', '\0']) && !path.starts_with("//");
     (plain && path.starts_with('/') && path.len() > 1).then(|| Path::new(path).to_owned())
 }

@@ -46,7 +46,7 @@ impl Matcher {
 
 pub fn check_length(pattern_bytes: usize) -> Result<()> {
     let too_long = CommandError::fixed("ERR the pattern is longer than 1 KiB");
-    (pattern_bytes <= MAX_PATTERN_BYTES).then_some(()).ok_or(too_long)
+    (pattern_bytes <= MAX_PATTERN_BYTES).ok_or(too_long)
 }
 
 /// In the worst case, the time is proportional to the product of both lengths. The caller must limit both.

@@ -94,7 +94,7 @@ pub fn is_simple_name(name: &str) -> bool {
 }
 
 pub fn is_queue_name(name: &str) -> bool {
-    name.len() <= MAX_NAME_BYTES && is_simple_name(name.strip_suffix(".fifo").unwrap_or(name))
+    name.len() <= MAX_NAME_BYTES && is_simple_name(name.trim_suffix(".fifo"))
 }
 
 pub fn arn(region: &str, queue: &str) -> String {

@@ -65,7 +65,7 @@ impl HttpHandler for SqsService {
             return Box::pin(aws::sts::respond(connection, &request, bytes)).await;
         }
         let action = match target {
-            Some(target) => Some(target.strip_prefix("AmazonSQS.").unwrap_or(target)),
+            Some(target) => Some(target.trim_prefix("AmazonSQS.")),
             None => query::action(exchange.forms(bytes)),
         };
         let response = Response::builder().header("x-amzn-requestid", &request_id);

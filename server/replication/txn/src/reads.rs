@@ -190,7 +190,7 @@ impl TimestampedView {
 
     /// Fails unless the group serves the keys in this view. Every read must check this.
     pub fn check_owner(&self, keys: KeySet<'_>) -> Result<(), ReadFailure> {
-        self.applied().state.ownership.serves(keys).then_some(()).ok_or(ReadFailure::NotOwner)
+        self.applied().state.ownership.serves(keys).ok_or(ReadFailure::NotOwner)
     }
 
     pub fn index(&self) -> LogIndex {

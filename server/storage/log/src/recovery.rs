@@ -134,7 +134,7 @@ fn ensure_dir(files: &dyn Files, dir: &Path) -> Result<(), LogError> {
         return Ok(());
     }
     files.create_dir_all(dir).map_err(failed("creating"))?;
-    match dir.parent().filter(|parent| !parent.as_os_str().is_empty()) {
+    match dir.parent().filter(|parent| !parent.is_empty()) {
         Some(parent) => files.sync_dir(parent).map_err(failed("syncing the parent directory of")),
         None => Ok(()),
     }

@@ -179,7 +179,7 @@ fn names_file(text: &str, dir: &Path, file: &Path) -> bool {
     }
     let mut parents = file.ancestors().skip(1).filter(|parent| parent.components().count() > 2);
     parents.any(|parent| {
-        let end = file.strip_prefix(parent).unwrap_or(file).display().to_string();
+        let end = file.trim_prefix(parent).display().to_string();
         text.contains(&dir.join(parent).display().to_string()) && text.contains(&end)
     })
 }

@@ -46,7 +46,7 @@ struct Word {
 pub fn read(script: &[u8], notation: &NotationArgs) -> Result<Vec<ScriptStep>, CliError> {
     let mut steps = Vec::new();
     for (at, line) in script.split(|byte| *byte == b'\n').enumerate() {
-        let line = line.strip_suffix(b"\r").unwrap_or(line).trim_ascii();
+        let line = line.trim_suffix(b"\r").trim_ascii();
         if line.is_empty() || line.starts_with(b"#") {
             continue;
         }

@@ -92,7 +92,7 @@ impl TokenPattern {
         if self.audience.is_empty() || self.claims.is_empty() || has_empty_part {
             return Err(invalid("a mapping needs an audience, and at least one claim with a value"));
         }
-        let has_inner_star = |value: &String| value.strip_suffix('*').unwrap_or(value).contains('*');
+        let has_inner_star = |value: &String| value.trim_suffix('*').contains('*');
         if self.audience.contains('*') || self.claims.values().any(has_inner_star) {
             return Err(invalid("only the value of a claim can contain *, and only at its end"));
         }

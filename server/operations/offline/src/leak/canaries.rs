@@ -42,7 +42,7 @@ impl Canaries {
         let lines = (1..).zip(text.split(|byte| *byte == b'\n'));
         let mut canaries = Vec::new();
         for (line, bytes) in lines {
-            let bytes = bytes.strip_suffix(b"\r").unwrap_or(bytes);
+            let bytes = bytes.trim_suffix(b"\r");
             if !bytes.trim_ascii().is_empty() && !bytes.starts_with(b"#") {
                 canaries.push((line, read(line, bytes)?));
             }

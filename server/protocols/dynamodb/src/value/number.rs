@@ -24,7 +24,7 @@ impl Number {
     pub fn parse(text: &str) -> Result<Self> {
         let invalid =
             || Error::validation(format!("The parameter cannot be converted to a numeric value: {text}"));
-        let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
+        let unsigned = text.trim_prefix(['+', '-']);
         let (decimal, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
         let (whole, fraction) = decimal.split_once('.').unwrap_or((decimal, ""));
         let digits = [whole, fraction].concat();

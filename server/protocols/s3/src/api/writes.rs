@@ -306,7 +306,7 @@ pub(crate) async fn find_source(request: &S3Request<'_>) -> Result<CopySource> {
         header.split_once("?versionId=").map_or((header, None), |(path, id)| (path, Some(id)));
     let path = path.replace('+', " ");
     let path = percent_decode_str(&path).decode_utf8().map_err(|_| invalid())?;
-    let name = path.strip_prefix('/').unwrap_or(&path);
+    let name = path.trim_prefix('/');
     let (bucket, key) = name
         .split_once('/')
         .filter(|(bucket, key)| is_bucket_name(bucket) && check_key(key).is_ok())

@@ -130,7 +130,7 @@ fn check_members(statement: &Json) -> Result<()> {
 }
 
 fn parse_pattern(text: &str) -> Result<String> {
-    let has_inner_wildcard = text.strip_suffix('*').unwrap_or(text).contains(['*', '?', '$']);
+    let has_inner_wildcard = text.trim_suffix('*').contains(['*', '?', '$']);
     if has_inner_wildcard { Err(unsupported()) } else { Ok(text.to_owned()) }
 }
 

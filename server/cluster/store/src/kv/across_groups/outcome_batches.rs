@@ -199,7 +199,7 @@ mod tests {
             let sent = sent.clone();
             let send = move |commits: Vec<DecidedCommit>| {
                 sent.lock().push((start.elapsed().as_millis(), commits.len()));
-                ready(succeeds(start.elapsed().as_millis()).then_some(()).ok_or(StoreError::NoLeader))
+                ready(succeeds(start.elapsed().as_millis()).ok_or(StoreError::NoLeader))
             };
             batches.add(GroupId::CONTROL, (TransactionId::new(*time), Timestamp::ZERO), send).await
         };

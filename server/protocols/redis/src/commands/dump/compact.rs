@@ -91,7 +91,7 @@ impl RdbReader<'_> {
 
 /// Each element of a listpack ends with its own size, in groups of seven bits.
 fn seven_bit_groups(size: usize) -> usize {
-    (usize::BITS - size.leading_zeros()).div_ceil(7) as usize
+    size.bit_width().div_ceil(7) as usize
 }
 
 #[derive(Default, derive_more::Debug)]

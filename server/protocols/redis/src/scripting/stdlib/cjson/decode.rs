@@ -205,7 +205,7 @@ fn complete(table: Table) -> DecodeStep {
 fn parse_word(word: &[u8], accepts_invalid_numbers: bool) -> JsonToken {
     let number =
         || str::from_utf8(word).ok().and_then(|text| text.parse().ok().or_else(|| parse_hexadecimal(text)));
-    let (number, problem) = match word.strip_prefix(b"-").unwrap_or(word) {
+    let (number, problem) = match word.trim_prefix(b"-") {
         _ if word == b"null" => return JsonToken::Scalar(Value::NULL),
         _ if word == b"true" || word == b"false" => {
             return JsonToken::Scalar(Value::Boolean(word == b"true"));
