@@ -14,12 +14,12 @@ use crate::error::{CliError, Code};
 
 const DEFAULT_DEADLINE: Duration = Duration::from_secs(10);
 /// For each step. The test of a new backup target can take half a minute.
-const APPLY_DEADLINE: Duration = Duration::from_secs(60);
-const LONG_DEADLINE: Duration = Duration::from_secs(300);
+const APPLY_DEADLINE: Duration = Duration::from_mins(1);
+const LONG_DEADLINE: Duration = Duration::from_mins(5);
 /// A member may need hours to build a snapshot of all data. It sends no response during this time.
-const SNAPSHOT_DEADLINE: Duration = Duration::from_secs(86_400);
+const SNAPSHOT_DEADLINE: Duration = Duration::from_hours(24);
 /// Effectively no limit.
-const NO_DEADLINE: Duration = Duration::from_secs(30 * 86_400);
+const NO_DEADLINE: Duration = Duration::from_hours(30 * 24);
 
 pub fn prepare(cli: &Cli, environment: &Environment) -> Result<(ContextSettings, Session), CliError> {
     let command = &cli.command;

@@ -19,7 +19,7 @@ use ureq::Agent;
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
 
 /// A key that the issuer has withdrawn is accepted for at most this time.
-const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
+const REFRESH_INTERVAL: Duration = Duration::from_mins(5);
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// A fetch has two requests, and must end before the call of an operator does.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);

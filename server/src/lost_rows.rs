@@ -8,7 +8,7 @@ use elastickv_txn::ReadFailure;
 use elastickv_types::{GroupId, NodeName};
 use serde::{Deserialize, Serialize};
 
-const TIME_LIMIT: Duration = Duration::from_secs(60);
+const TIME_LIMIT: Duration = Duration::from_mins(1);
 
 #[derive(derive_more::Debug)]
 #[debug("LostRowDeletion")]

@@ -13,7 +13,7 @@ use crate::discovery::ClusterView;
 use crate::{ClusterPin, Credentials, Error, RpcFailure};
 
 /// Longer timeouts are shortened to this one, so that deadlines do not overflow.
-const MAX_TIMEOUT: Duration = Duration::from_secs(10 * 365 * 86_400);
+const MAX_TIMEOUT: Duration = Duration::from_hours(10 * 365 * 24);
 
 /// The settings of a [`Client`].
 #[derive(Clone, derive_more::Debug)]
@@ -53,7 +53,7 @@ impl Default for Config {
             pin: None,
             timeout: Duration::from_secs(30),
             attempt_timeout: None,
-            discovery_interval: Duration::from_secs(60),
+            discovery_interval: Duration::from_mins(1),
             observer: Arc::new(|_| {}),
         }
     }

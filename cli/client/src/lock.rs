@@ -37,7 +37,7 @@ pub struct Lock {
 
 impl Lock {
     /// The limits for the duration of a lease. A lease of less than 15 seconds can expire during a leader change.
-    pub const TTL: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(86_400);
+    pub const TTL: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_hours(24);
 
     /// The fencing token. Each holder of a lock has a higher token than the holder before it.
     pub fn token(&self) -> Timestamp {

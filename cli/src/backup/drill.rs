@@ -32,7 +32,7 @@ use crate::setup::init::{context_entry, write_files};
 const NAME: &str = "drill";
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const DEADLINES: Deadlines =
-    Deadlines { call: None, command: Duration::from_secs(120), all_data: Duration::from_secs(30 * 86_400) };
+    Deadlines { call: None, command: Duration::from_mins(2), all_data: Duration::from_hours(30 * 24) };
 
 pub(crate) async fn run(session: &Session, args: &DrillArgs) -> CommandResult<DrillReport> {
     let given = args.source.target.as_deref().map(BackupTarget::parse).transpose()?;

@@ -19,9 +19,9 @@ use crate::error::{CliError, Code};
 use crate::output::amounts::utc;
 
 const MAX_FILE_BYTES: u64 = 1 << 20;
-pub(super) const DAY: Duration = Duration::from_secs(86_400);
+pub(super) const DAY: Duration = Duration::from_hours(24);
 /// A certificate becomes valid this long before its creation, because the clocks of other machines may be behind.
-const BACKDATING: Duration = Duration::from_secs(3600);
+const BACKDATING: Duration = Duration::from_hours(1);
 
 pub fn authority(args: &CaArgs, now_ms: u64) -> Result<CredentialReport, CliError> {
     let mut params = params(&args.name, DAY * args.days, now_ms);

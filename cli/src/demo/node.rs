@@ -16,7 +16,7 @@ use crate::local_files;
 use crate::runner::file_error;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-const EXIT_TIMEOUT: Duration = Duration::from_secs(60);
+const EXIT_TIMEOUT: Duration = Duration::from_mins(1);
 const MAX_LOG_BYTES: u64 = 1 << 20;
 
 /// A running or stopped node. Dropping this value kills the process.

@@ -14,7 +14,7 @@ use crate::error::CliError;
 
 const KEY: &str = "greeting";
 const VALUE: &str = "hello";
-const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
+const REPLY_TIMEOUT: Duration = Duration::from_mins(1);
 
 impl DemoRun<'_> {
     pub(crate) async fn redis(&mut self) -> Result<String, CliError> {

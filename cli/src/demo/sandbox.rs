@@ -19,7 +19,7 @@ const FIRST_PORT: u16 = 11_000;
 const PORTS: u16 = 4_000;
 /// The time limit of a command. If a command ignores this limit, it is killed after `KILL_TIMEOUT`.
 const DEADLINE: &str = "90s";
-const KILL_TIMEOUT: Duration = Duration::from_secs(120);
+const KILL_TIMEOUT: Duration = Duration::from_mins(2);
 
 #[derive(Debug)]
 pub struct Sandbox {

@@ -23,7 +23,7 @@ const WRITERS: usize = 3;
 const PAUSE: Duration = Duration::from_millis(4);
 const WRITES_PER_READ: u64 = 8;
 const CANARIES: usize = 4;
-const PROGRESS_TIMEOUT: Duration = Duration::from_secs(60);
+const PROGRESS_TIMEOUT: Duration = Duration::from_mins(1);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]

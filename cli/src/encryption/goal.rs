@@ -19,7 +19,7 @@ use crate::runner::leader::{expected_cluster_id, find_leader, leader_target};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// If one step has an obstacle for this long, the command ends. The cluster keeps trying.
-const PATIENCE: Duration = Duration::from_secs(60);
+const PATIENCE: Duration = Duration::from_mins(1);
 const NEXT_ATTEMPT: Duration = Duration::from_secs(20);
 const MAX_SHOWN_OPERATIONS: u32 = 100;
 const WATCH: &str = "{cli} encryption goal status --watch   # follows it again";

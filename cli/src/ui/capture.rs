@@ -12,7 +12,7 @@ use crate::output::Table;
 use crate::report::{FinishedCommand, Report};
 
 /// A question on a page that was closed must not wait forever.
-const ANSWER_TIME: Duration = Duration::from_secs(600);
+const ANSWER_TIME: Duration = Duration::from_mins(10);
 
 #[derive(Default, Debug)]
 pub struct Capture {

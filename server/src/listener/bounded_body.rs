@@ -36,7 +36,7 @@ pub(super) const CALL_BYTES: usize = 16 << 10;
 const MAX_WAITING_CALLS: usize = 64;
 const REFUSED_RESPONSE: &str = "the response does not fit into the memory budget";
 /// Maximum time for receiving a message.
-const MESSAGE_TIMEOUT: Duration = Duration::from_secs(60);
+const MESSAGE_TIMEOUT: Duration = Duration::from_mins(1);
 
 type NextFrame = Option<Result<Frame<Bytes>, Status>>;
 

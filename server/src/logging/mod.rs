@@ -30,7 +30,7 @@ const LIBRARY_LEVELS: &str = "openraft=error,h2=error,lsm_tree=warn,lsm_tree::co
 const SILENT_LIBRARIES: &str = "ureq=off,ureq_proto=off,reqsign=off";
 /// The names of all crates of this program begin with this.
 const OWN_PREFIX: &str = "elastickv";
-const MAX_DURATION: Duration = Duration::from_secs(24 * 3600);
+const MAX_DURATION: Duration = Duration::from_hours(24);
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LevelError {

@@ -45,7 +45,7 @@ const CAPABILITY_TIMEOUT: Duration = Duration::from_millis(2500);
 /// Appends above this size use the separate connection for bulk transfers.
 const BULK_APPEND_BYTES: usize = 256 << 10;
 /// A snapshot transfer fails if the receiver reads nothing for this long.
-const TRANSFER_TIMEOUT: Duration = Duration::from_secs(60);
+const TRANSFER_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The final response to the registration of a writer. A retry would have the same result.
 pub type RegistrationResult = Result<(), v1::WritersRejected>;

@@ -32,7 +32,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(25);
 /// How long a shutdown waits for running calls.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(10);
 /// If `/readyz` was not requested for this long, no load balancer watches it.
-const MAX_PROBE_INTERVAL: Duration = Duration::from_secs(60);
+const MAX_PROBE_INTERVAL: Duration = Duration::from_mins(1);
 const MAX_TICK_PERIOD: Duration = Duration::from_millis(80);
 const FREE_MEMORY_INTERVAL: Duration = Duration::from_millis(50);
 const RESIDENT_MEMORY_INTERVAL: Duration = Duration::from_millis(100);

@@ -24,7 +24,7 @@ use tokio::time::Instant;
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 const MAX_SETTING_BYTES: u64 = 64;
 /// A hanging call waits this long, which is longer than the deadline of any caller.
-const LONG_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
+const LONG_TIMEOUT: Duration = Duration::from_hours(24);
 
 struct FailingKek {
     kek: Kek,

@@ -20,12 +20,12 @@ use crate::output::{Cell, Grid, Table, Tone, states};
 use crate::report::{KekView, Report};
 
 /// Without a schedule, a backup is old after this time.
-const MAX_AGE: Duration = Duration::from_secs(7 * 86_400);
+const MAX_AGE: Duration = Duration::from_hours(7 * 24);
 /// With a schedule, it is old after this time and four intervals.
-const MAX_DELAY: Duration = Duration::from_secs(300);
+const MAX_DELAY: Duration = Duration::from_mins(5);
 
 /// The cluster verifies each backup at least daily.
-const MAX_UNVERIFIED: Duration = Duration::from_secs(3 * 86_400);
+const MAX_UNVERIFIED: Duration = Duration::from_hours(3 * 24);
 
 states! {
     #[derive(Default)]

@@ -30,7 +30,7 @@ const FIRST_LOAD: Duration = Duration::from_secs(1);
 const LIVE: Duration = Duration::from_secs(2);
 const OFTEN: Duration = Duration::from_secs(10);
 /// For commands that make each member call its key management service. They also run after each change of the state.
-const RARELY: Duration = Duration::from_secs(60);
+const RARELY: Duration = Duration::from_mins(1);
 
 const SECTIONS: [(&str, &str); 8] = [
     ("", "Overview"),

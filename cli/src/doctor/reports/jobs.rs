@@ -12,7 +12,7 @@ use crate::output::amounts::{duration_text, unix_ms};
 
 /// Operations and jobs that take longer than this are reported. Most operations take seconds, or minutes if a member
 /// has to catch up.
-const SLOW_AFTER: Duration = Duration::from_secs(300);
+const SLOW_AFTER: Duration = Duration::from_mins(5);
 
 fn age(now_ms: u64, since_ms: u64) -> Duration {
     Duration::from_millis(now_ms.saturating_sub(since_ms))

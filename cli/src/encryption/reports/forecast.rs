@@ -21,14 +21,14 @@ use crate::output::ColumnVisibility::{Always, IfRoom};
 use crate::output::amounts::{Decimal, Millis, duration_text, percent_text, utc};
 use crate::output::{Cell, Grid, Tone, states};
 
-const MIN_MEASUREMENT: Duration = Duration::from_secs(60);
+const MIN_MEASUREMENT: Duration = Duration::from_mins(1);
 /// Node restarts are rare, so their rate is measured over at least a day.
-const DAY: Duration = Duration::from_secs(86_400);
+const DAY: Duration = Duration::from_hours(24);
 /// A date beyond this period is reported as "never".
-const MAX_FORECAST: Duration = Duration::from_secs(1000 * 365 * 86_400);
+const MAX_FORECAST: Duration = Duration::from_hours(1000 * 365 * 24);
 
 /// A limit that is reached within this time causes a warning.
-const WARNING_PERIOD: Duration = Duration::from_secs(30 * 86_400);
+const WARNING_PERIOD: Duration = Duration::from_hours(30 * 24);
 
 states! {
     #[derive(Default)]

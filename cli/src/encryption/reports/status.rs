@@ -32,7 +32,7 @@ pub const NONCE_BUDGET: u64 = elastickv_crypto::NONCES_PER_SOURCE;
 /// The leader rotates a key automatically after this number of nonces.
 pub const ROTATION_NONCES: u64 = NONCE_BUDGET / 10 * 9;
 /// The maximum age of a key if the policy has none.
-const MAX_KEY_AGE: Duration = Duration::from_secs(90 * 86_400);
+const MAX_KEY_AGE: Duration = Duration::from_hours(90 * 24);
 
 states! {
     pub enum SidecarState { InSync, Behind, Missing, None }

@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::record::{CallEffect, CallRecord, RecordKind, shortened};
 
-const SUMMARY_PERIOD: Duration = Duration::from_secs(60);
+const SUMMARY_PERIOD: Duration = Duration::from_mins(1);
 /// Administrators and the cluster may queue twice as many records, so users cannot displace them.
 const MAX_QUEUED_OF_USERS: usize = 4096;
 const MAX_QUEUED_OF_ONE_USER: usize = 512;

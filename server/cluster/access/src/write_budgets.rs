@@ -25,7 +25,7 @@ const MIN_BUDGET_BYTES: u64 = 16 << 20;
 /// The values of a full resource, and definitions, count this many times.
 const PENALTY_FACTOR: u64 = 8;
 /// Garbage collection and compaction need about this time, even if the retention is shorter.
-const MIN_PERIOD: Duration = Duration::from_secs(60);
+const MIN_PERIOD: Duration = Duration::from_mins(1);
 const MAX_PAUSE: Duration = Duration::from_millis(500);
 /// The store has the key of a row twice, and this many bytes of metadata.
 const ROW_OVERHEAD_BYTES: usize = 70;

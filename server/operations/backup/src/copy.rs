@@ -37,7 +37,7 @@ pub(crate) const OBJECT_BYTES: u64 = 4 << 20;
 /// The rows of an object are in memory this many times: decoded, encoded and encrypted.
 pub(crate) const COPIES_IN_MEMORY: usize = 3;
 pub(crate) const MIN_OBJECT_BYTES: u64 = 64 << 10;
-const EXPORT_TIMEOUT: Duration = Duration::from_secs(180);
+const EXPORT_TIMEOUT: Duration = Duration::from_mins(3);
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
 /// The data since the last checkpoint must be this many times larger than that checkpoint.
 const CHECKPOINT_FACTOR: u64 = 20;

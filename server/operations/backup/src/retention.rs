@@ -18,10 +18,10 @@ use crate::service::Backups;
 use crate::state::{BackupState, FailedCheck, KnownBackup, Schedule, Verified};
 use crate::target::{BackupRef, BackupTarget};
 
-const DAY: Duration = Duration::from_secs(24 * 3600);
+const DAY: Duration = Duration::from_hours(24);
 /// A backup is verified again when its age has doubled, and at least daily. This pause limits the cost of a large one.
 const PAUSE_PER_MIB: Duration = Duration::from_secs(10);
-const MAX_RETRY_PAUSE: Duration = Duration::from_secs(60);
+const MAX_RETRY_PAUSE: Duration = Duration::from_mins(1);
 const MAX_IDLE_TIME: Duration = Duration::from_secs(10);
 
 impl BackupState {

@@ -37,8 +37,8 @@ use crate::target::BackupTarget;
 const HOLD: [u8; 16] = *b"scheduled-backup";
 const MIN_INTERVAL: Duration = Duration::from_secs(1);
 /// The leaders of the groups hold a timestamp no longer than this.
-const MAX_HOLD: Duration = Duration::from_secs(24 * 3600);
-const MAX_PERIOD: Duration = Duration::from_secs(100 * 366 * 24 * 3600);
+const MAX_HOLD: Duration = Duration::from_hours(24);
+const MAX_PERIOD: Duration = Duration::from_hours(100 * 366 * 24);
 /// A failure is reported after this time. The work continues.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_FAILURE_PAUSE: Duration = Duration::from_secs(15);

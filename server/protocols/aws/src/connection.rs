@@ -30,7 +30,7 @@ use crate::{KeyName, Protection, Refusal, RefusalKind, Signature};
 /// A new connection is closed unless it sends a request with a valid signature within this time.
 const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(10);
 /// The limit for a request, and for the pause before the next one. The SDKs close idle connections earlier.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+const IDLE_TIMEOUT: Duration = Duration::from_mins(2);
 const MAX_HEADER_BYTES: usize = 16 << 10;
 const MAX_BODY_BYTES: usize = 16 << 20;
 

@@ -34,7 +34,7 @@ use crate::storage::{
 const SWEEPS_PER_LEASE: u64 = 4;
 /// With many buckets, the pause after a sweep is this many times as long as the sweep.
 const PAUSE_FACTOR: u32 = 4;
-const MAX_PAUSE: Duration = Duration::from_secs(60);
+const MAX_PAUSE: Duration = Duration::from_mins(1);
 /// The garbage of one bucket and group is deleted for this long, and then has to wait for the next sweep.
 const DELETION_TIME: Duration = Duration::from_secs(30);
 /// `doctor` reports older events.

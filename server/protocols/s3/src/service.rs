@@ -26,7 +26,7 @@ use crate::tls_policies::TlsPolicies;
 
 /// The limits for the length of a lease.
 const MIN_GRACE: Duration = Duration::from_secs(2);
-const MAX_GRACE: Duration = Duration::from_secs(60);
+const MAX_GRACE: Duration = Duration::from_mins(1);
 const PAGE_BUCKETS: usize = 200;
 const CONCURRENT_BUCKETS: usize = 16;
 

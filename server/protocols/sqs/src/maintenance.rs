@@ -35,7 +35,7 @@ use crate::storage::{
 const SWEEP_INTERVAL: Duration = Duration::from_secs(15);
 /// With many queues, the pause after a sweep is this many times as long as the sweep.
 const SWEEP_PAUSE_FACTOR: u32 = 4;
-const MAX_PAUSE: Duration = Duration::from_secs(60);
+const MAX_PAUSE: Duration = Duration::from_mins(1);
 /// One queue is tidied for this long, and then has to wait for the next sweep.
 const TIDY_TIME: Duration = Duration::from_secs(5);
 /// The period of a move task's rate limit. The backoff between idle searches also starts with it.

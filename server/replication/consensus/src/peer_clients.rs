@@ -42,12 +42,12 @@ const MIN_BANDWIDTH: f64 = 1024.0 * 1024.0;
 
 /// A snapshot transfer is cancelled if it makes no progress for this time. The time is long enough for a restart of
 /// the receiver.
-const STALL_TIMEOUT: Duration = Duration::from_secs(300);
+const STALL_TIMEOUT: Duration = Duration::from_mins(5);
 /// A stream keeps deleted data on the disk of its sender, which may be as full as the receiver.
 const FULL_RECEIVER_BACKOFF: Duration = Duration::from_secs(15);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const DISPUTE_RETRY_INTERVAL: Duration = Duration::from_secs(10);
-const DAMAGE_RETRY_INTERVAL: Duration = Duration::from_secs(60);
+const DAMAGE_RETRY_INTERVAL: Duration = Duration::from_mins(1);
 
 #[derive(Clone, Debug)]
 pub struct PeerClients {

@@ -19,10 +19,10 @@ use parking_lot::Mutex;
 
 use crate::clock::HybridClock;
 
-pub const MAX_LEASE: Duration = Duration::from_secs(60);
+pub const MAX_LEASE: Duration = Duration::from_mins(1);
 const MAX_HOLDS: usize = 64;
 /// A hold can extend the retention period by at most this duration.
-const MAX_EXTRA_AGE: Duration = Duration::from_secs(24 * 3600);
+const MAX_EXTRA_AGE: Duration = Duration::from_hours(24);
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, serde::Serialize, serde::Deserialize)]
 pub struct HoldId([u8; 16]);

@@ -47,7 +47,7 @@ impl Default for Limits {
             page_bytes: 4 << 20,
             page_pairs: 100_000,
             timestamps: 1_000_000,
-            lock_ttl: Duration::from_secs(600),
+            lock_ttl: Duration::from_mins(10),
         }
     }
 }

@@ -7,7 +7,7 @@ use elastickv_types::millis;
 use tokio::time::Instant;
 
 /// The budget for forward corrections refills within this time. So their sum within an hour is at most twice the budget.
-const REFILL_TIME: Duration = Duration::from_secs(3600);
+const REFILL_TIME: Duration = Duration::from_hours(1);
 /// An accepted step must happen within this time.
 const ACCEPTANCE_TIME: Duration = Duration::from_secs(10);
 

@@ -26,7 +26,7 @@ use crate::node::Node;
 
 /// A learner can only become a voter if it is at most this many entries behind the leader.
 const MAX_PROMOTION_LAG: u64 = 10_000;
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_mins(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a new leader may take to apply the current membership, or to learn the progress of the members.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(2);

@@ -22,7 +22,7 @@ use super::stopped_store::while_stopped;
 use super::values::operation_id;
 use super::{YES, finish};
 
-const AGE: Duration = Duration::from_secs(100 * 86_400);
+const AGE: Duration = Duration::from_hours(100 * 24);
 /// The write queue holds 128 MiB. Each write needs a little more space than its value, so 127 writes of this size fit.
 const LARGE_VALUE_BYTES: usize = 1 << 20;
 const WAITING_WRITES: usize = 127;

@@ -12,7 +12,7 @@ use super::planning::span_of;
 use super::tasks::Task;
 use super::{ControlLeader, Survey};
 
-const STUCK_AFTER: Duration = Duration::from_secs(60);
+const STUCK_AFTER: Duration = Duration::from_mins(1);
 
 /// Building and installing a snapshot show no progress. They are assumed to be at least this fast.
 const MIN_SNAPSHOT_BYTES_PER_SECOND: u64 = 4 << 20;

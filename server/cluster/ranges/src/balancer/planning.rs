@@ -16,7 +16,7 @@ use super::replicas::MembershipStep;
 use super::tasks::{Task, TaskResult};
 use super::{Activity, ControlLeader, NodeState, Survey};
 
-const HOLD_TIME: Duration = Duration::from_secs(600);
+const HOLD_TIME: Duration = Duration::from_mins(10);
 
 /// The maximum number of actions that a round starts at the same time. The planner limits the copies in progress.
 const CONCURRENT_STARTS: usize = 16;

@@ -13,7 +13,7 @@ use super::ControlLeader;
 use crate::RangesError;
 
 /// How long the status shows the error of a task.
-const FAILURE_MEMORY: Duration = Duration::from_secs(60);
+const FAILURE_MEMORY: Duration = Duration::from_mins(1);
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, derive_more::Display)]
 pub(super) enum Task {

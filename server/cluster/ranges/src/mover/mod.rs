@@ -27,7 +27,7 @@ use proposal::ProposeOwnership;
 pub use proposal::{propose, propose_here};
 
 /// Each step of a move has a short time limit of its own. The number of steps depends on the size of the ranges.
-const MOVE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
+const MOVE_TIMEOUT: Duration = Duration::from_hours(24);
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why a step of a move failed. The texts contain no keys.

@@ -33,7 +33,7 @@ const SCAN_BUDGET: Duration = Duration::from_millis(100);
 /// After a scan that was not urgent, the next such scan waits this many times longer than that scan took.
 const ROUTINE_PAUSE_FACTOR: u32 = 100;
 /// In a cluster that never had ranges, statistics are collected only for this time after they were requested.
-const INTEREST_PERIOD: Duration = Duration::from_secs(60);
+const INTEREST_PERIOD: Duration = Duration::from_mins(1);
 /// If a group has changed more keys during one tick, all its ranges count as changed.
 const MAX_CHANGED_KEYS: usize = 256;
 

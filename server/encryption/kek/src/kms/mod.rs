@@ -44,7 +44,7 @@ use crate::{KekError, KekProvider, Result, WrappedDataKey};
 
 const FORMAT: u8 = 1;
 /// After this time, the client is replaced. The new client reads the credentials and CA files again, and logs in.
-const CLIENT_LIFETIME: Duration = Duration::from_secs(60);
+const CLIENT_LIFETIME: Duration = Duration::from_mins(1);
 /// The time limit of a call. The call continues even if its caller gives up, so the next call can reuse the login.
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 /// The time limit of `describe`. It is short, because a command should not wait long for optional information.

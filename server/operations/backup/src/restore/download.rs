@@ -38,7 +38,7 @@ const CONCURRENT_READS: usize = 8;
 /// A window can begin in one page of the target and end in the next one.
 const CACHED_PAGES: usize = 2;
 /// How long the download of a plan waits for the operator's confirmation. A later restore downloads again.
-const MAX_IDLE_TIME: Duration = Duration::from_secs(600);
+const MAX_IDLE_TIME: Duration = Duration::from_mins(10);
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Determines the rows of a download.

@@ -43,10 +43,10 @@ use transfer::{KeysByGroup, RowTransfer};
 
 /// The keys are unavailable while a restore fails. After these times, it is undone.
 const BLOCK_TIMEOUT: Duration = Duration::from_secs(30);
-const WRITE_TIMEOUT: Duration = Duration::from_secs(120);
+const WRITE_TIMEOUT: Duration = Duration::from_mins(2);
 /// A new leader repeats at most the work of this time.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_millis(500);
-const STEP_TIMEOUT: Duration = Duration::from_secs(600);
+const STEP_TIMEOUT: Duration = Duration::from_mins(10);
 
 pub(crate) fn register(backups: &Arc<Backups>) {
     backups.store().register(Arc::new(BlockKeys));

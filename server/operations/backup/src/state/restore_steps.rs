@@ -19,7 +19,7 @@ use elastickv_types::{GroupId, Timestamp, millis};
 use super::{BackupState, ComparedKeys, EndedRestore, RestoreOutcome, RestorePhase, RunningRestore};
 
 /// The keys may be blocked for this time, plus the time that the work takes at the two speeds below.
-const BASE_BLOCKED_TIME: Duration = Duration::from_secs(300);
+const BASE_BLOCKED_TIME: Duration = Duration::from_mins(5);
 const MIN_BYTES_PER_SECOND: NonZeroU64 = NonZeroU64::new(256 << 10).expect("it is not zero");
 const MIN_ROWS_PER_SECOND: NonZeroU64 = NonZeroU64::new(1_000).expect("it is not zero");
 

@@ -7,9 +7,9 @@ use elastickv_fsm::{ActorName, OperationKind, ReasonText, Rejection};
 use elastickv_sys::random::Random;
 use elastickv_types::{FullNodeId, KeyId, LocalEpoch, OperationId, Purpose, WrappedKey};
 
-pub const DEFAULT_TIME_LIMIT: Duration = Duration::from_secs(60);
+pub const DEFAULT_TIME_LIMIT: Duration = Duration::from_mins(1);
 /// The highest time limit that a request may set. It is capped because an operation blocks all others.
-pub const MAX_TIME_LIMIT: Duration = Duration::from_secs(3600);
+pub const MAX_TIME_LIMIT: Duration = Duration::from_hours(1);
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct OperationRequest {

@@ -23,7 +23,7 @@ use crate::table::Table;
 
 const PAGE_ITEMS: usize = 5 * STEP_ITEMS;
 /// A hold lasts for this time or for the retention period, whichever is shorter.
-const MAX_LEASE: Duration = Duration::from_secs(60);
+const MAX_LEASE: Duration = Duration::from_mins(1);
 const RENEWALS_PER_LEASE: u32 = 6;
 
 /// A record of the kind `Copy`. Its name is `target` as text. Dropping that dataset cancels the job.

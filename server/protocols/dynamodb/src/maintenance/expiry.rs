@@ -23,7 +23,7 @@ const MAX_AGE_SECONDS: usize = 5 * 365 * 24 * 3600;
 const STEP_PAUSE: Duration = Duration::from_millis(20);
 const MIN_SCAN_PAUSE: Duration = Duration::from_secs(2);
 const SCAN_PAUSE_PER_ITEM: Duration = Duration::from_millis(1);
-const MAX_SCAN_PAUSE: Duration = Duration::from_secs(3600);
+const MAX_SCAN_PAUSE: Duration = Duration::from_hours(1);
 
 /// Runs until the table is deleted or has no TTL attribute. If an item cannot be read or deleted, the task fails
 /// after the scan.

@@ -31,7 +31,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The delay between a schema change and the search for tasks. All changes within this time share one search.
 const SEARCH_DELAY: Duration = Duration::from_millis(100);
 /// While nothing changes, the pause between searches doubles up to this limit. A search wakes up idle groups.
-const MAX_SEARCH_PAUSE: Duration = Duration::from_secs(60);
+const MAX_SEARCH_PAUSE: Duration = Duration::from_mins(1);
 const MAX_CLEANUPS: usize = 100;
 
 /// The log must not contain the names of tables.
@@ -151,7 +151,7 @@ impl TaskRunner<'_> {
 
     async fn perform(&self, task: Task) -> Task {
         let worker = self.home.group.handle().worker("DynamoDB tasks");
-        let mut backoff = Backoff::new(CHECK_INTERVAL, Duration::from_secs(60));
+        let mut backoff = Backoff::new(CHECK_INTERVAL, Duration::from_mins(1));
         while let Err(error) = self.attempt(&task, &worker).await {
             let is_interrupted = error.is_temporary() || self.operations.store.is_stopping();
             worker.record_round::<()>(Err(WorkerError::from(error).context(format!("{task:?}"))));

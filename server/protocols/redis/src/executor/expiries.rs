@@ -24,7 +24,7 @@ use crate::context::SharedState;
 use crate::notifications::EventFlags;
 use crate::storage::{DATABASES, database_of_root, database_span, split_name};
 
-const MIN_SCAN_INTERVAL: Duration = Duration::from_secs(60);
+const MIN_SCAN_INTERVAL: Duration = Duration::from_mins(1);
 /// The interval between two scans is at least this many times the duration of a scan.
 const SCAN_PAUSE_FACTOR: u32 = 20;
 const ROWS_PER_PAGE: NonZeroUsize = NonZeroUsize::new(2048).unwrap();

@@ -26,7 +26,7 @@ use job::{CountedReceivers, RequestJob, Trial};
 use script_threads::ScriptThreads;
 
 /// The time limit for a read that visits a whole database, such as `KEYS`.
-pub const DATABASE_READ_TIME: Duration = Duration::from_secs(60);
+pub const DATABASE_READ_TIME: Duration = Duration::from_mins(1);
 /// After this time, a script is interrupted and moves to a thread for slow scripts.
 const QUICK_SCRIPT_TIME: Duration = Duration::from_millis(100);
 

@@ -22,7 +22,7 @@ use crate::context::SharedState;
 use crate::reply::Reply;
 use crate::storage::UNBLOCK_TAG;
 
-const UNBLOCK_LIFETIME: Duration = Duration::from_secs(300);
+const UNBLOCK_LIFETIME: Duration = Duration::from_mins(5);
 
 /// How `CLIENT UNBLOCK` ends a wait.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -28,7 +28,7 @@ use crate::replica::ReadView;
 
 const PART_BYTES: usize = 1 << 20;
 /// A part can take long, because it may have any amount of garbage.
-const CALL_TIMEOUT: Duration = Duration::from_secs(120);
+const CALL_TIMEOUT: Duration = Duration::from_mins(2);
 /// How long a voter may need to apply the entries that the asking replica has applied.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_secs(3);
@@ -36,7 +36,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(3);
 /// decide a dispute by stopping a member.
 const DISPUTE_TIMEOUT: Duration = Duration::from_secs(30);
 /// After this time without a verdict, the worker fails. A forged state can prevent all verdicts.
-const VERDICT_TIMEOUT: Duration = Duration::from_secs(600);
+const VERDICT_TIMEOUT: Duration = Duration::from_mins(10);
 
 #[derive(Clone, Debug)]
 pub struct ComparisonSchedule {

@@ -51,7 +51,7 @@ impl LostStore {
     ) -> SnapshotFile {
         let group = parts.group;
         // The delays are long, because each attempt makes a member verify its snapshot.
-        let mut backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(60));
+        let mut backoff = Backoff::new(Duration::from_millis(500), Duration::from_mins(1));
         loop {
             for source in &self.sources {
                 replica.set_waiting(Some(GroupWaitReason::Copy));

@@ -27,7 +27,7 @@ const RESERVE_PER_LOG: u64 = 16;
 /// How long to wait for the Raft library to accept a snapshot, before the request is repeated.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// How long to wait for a purge. After the timeout, an unfinished purge no longer delays the next snapshot.
-const PURGE_TIMEOUT: Duration = Duration::from_secs(60);
+const PURGE_TIMEOUT: Duration = Duration::from_mins(1);
 
 #[derive(Debug, thiserror::Error)]
 pub enum TakeSnapshotError {

@@ -17,7 +17,7 @@ use super::GroupHandle;
 use crate::replica::GroupWaitReason;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-const DAMAGE_RETRY_INTERVAL: Duration = Duration::from_secs(600);
+const DAMAGE_RETRY_INTERVAL: Duration = Duration::from_mins(10);
 
 impl GroupHandle {
     pub(super) fn step_down_while_waiting_for_a_key(&self) {

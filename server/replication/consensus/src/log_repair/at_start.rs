@@ -22,7 +22,7 @@ use crate::peer_transport::SharedTransport;
 use crate::stored_group::StoredGroup;
 
 /// How long to wait for the members that do not answer, while the group has no leader.
-const MAX_WAIT: Duration = Duration::from_secs(60);
+const MAX_WAIT: Duration = Duration::from_mins(1);
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Debug)]

@@ -17,12 +17,12 @@ use crate::peer_transport::SharedTransport;
 use crate::replica::Replica;
 
 /// The sender may have to write and verify a file first.
-const PREPARE_TIMEOUT: Duration = Duration::from_secs(3600);
+const PREPARE_TIMEOUT: Duration = Duration::from_hours(1);
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(15);
 /// A transfer survives an interruption of this length.
-const INTERRUPTION_TIMEOUT: Duration = Duration::from_secs(60);
+const INTERRUPTION_TIMEOUT: Duration = Duration::from_mins(1);
 
 #[derive(Clone, Debug)]
 pub struct Download {

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 const SHORTAGE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// For this long after a refusal, even a small store is streamed. A file would not fit.
-const STREAMING_TIME: Duration = Duration::from_secs(60);
+const STREAMING_TIME: Duration = Duration::from_mins(1);
 
 #[derive(Debug, Default)]
 pub struct FullMembers {

@@ -28,7 +28,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The backoff is short for a full disk, because space may soon be free again. It is long for other failures, such as
 /// an unreadable row, because they are usually permanent.
 const DISK_FULL_BACKOFF: Duration = Duration::from_secs(1);
-const FAILURE_BACKOFF: Duration = Duration::from_secs(60);
+const FAILURE_BACKOFF: Duration = Duration::from_mins(1);
 /// The shortest pause between two compactions that free disk space.
 const MIN_COMPACTION_PAUSE: Duration = Duration::from_secs(5);
 

@@ -70,7 +70,7 @@ impl Default for LsmOptions {
             caches: StoreCaches::new(32 * MIB, 32 * MIB),
             open_files: 256,
             reserve_bytes: 128 * MIB,
-            erase_deadline: Duration::from_secs(600),
+            erase_deadline: Duration::from_mins(10),
             files: SystemFiles::shared(),
             clock: SystemClock::shared(),
         }
