@@ -139,11 +139,19 @@ impl AccessControl {
         Some(Marks { rules: self.authenticator.users().rules_with_marks()?, backlog })
     }
 
-    /// Logs a call for which a user has no grant.
+    /// Logs a call for which the caller has no role or no grant.
     pub fn audit_refusal(&self, identity: &Identity, address: SocketAddr, call: &str) {
         let actor = &identity.to_string();
         let address = Some(address);
         AuditLine { actor, address, call, result: "NotPermitted", ..AuditLine::default() }
+            .write_refusal(&*self.authenticator);
+    }
+
+    /// Logs a call whose credentials were refused. `actor` is that of the [`AuthenticationError`].
+    pub fn audit_failed_login(&self, actor: Option<&str>, address: SocketAddr, call: &str) {
+        let actor = actor.unwrap_or("unknown");
+        let address = Some(address);
+        AuditLine { actor, address, call, result: "Unauthenticated", ..AuditLine::default() }
             .write_refusal(&*self.authenticator);
     }
 
@@ -158,7 +166,11 @@ impl AccessControl {
     ) -> Result<Identity, AccessError> {
         let Credentials { certificate, token } = credentials;
         let identified = self.authenticator.identify(certificate.as_deref(), token.as_deref());
-        self.authorize_identified(identified, needs, call, address)
+        let identity = identified.map_err(|AuthenticationError { message, actor, .. }| {
+            self.audit_failed_login(actor.as_deref(), address, call);
+            AccessError::Unauthenticated(message)
+        })?;
+        self.authorize_identified(identity, needs, call, address)
     }
 
     /// The caller must check that the client knows the secret.
@@ -184,26 +196,20 @@ impl AccessControl {
     /// Like [`Self::authorize`], for an adapter that identifies its clients itself.
     pub fn authorize_identified(
         &self,
-        identified: Result<Identity, AuthenticationError>,
+        identity: Identity,
         needs: &[Role],
         call: &str,
         address: SocketAddr,
     ) -> Result<Identity, AccessError> {
-        let line = AuditLine { address: Some(address), call, ..AuditLine::default() };
-        let log_refusal = |actor: &str, result: &str| {
-            AuditLine { actor, result, ..line }.write_refusal(&*self.authenticator);
-        };
-        let identity = identified.map_err(|AuthenticationError { message, actor, .. }| {
-            log_refusal(actor.as_deref().unwrap_or("unknown"), "Unauthenticated");
-            AccessError::Unauthenticated(message)
-        })?;
         if let Err(denied) = needs.iter().try_for_each(|role| identity.require(*role)) {
-            log_refusal(&identity.to_string(), "NotPermitted");
+            self.audit_refusal(&identity, address, call);
             return Err(AccessError::Denied(denied.to_string()));
         }
         if needs.iter().any(|role| role.is_privileged()) {
-            AuditLine { actor: &identity.to_string(), result: "Accepted", ..line }.write();
-            self.summarize(CallRecord::new(&identity, Some(address), call), "Accepted");
+            let actor = &identity.to_string();
+            let address = Some(address);
+            AuditLine { actor, address, call, result: "Accepted", ..AuditLine::default() }.write();
+            self.summarize(CallRecord::new(&identity, address, call), "Accepted");
         }
         Ok(identity)
     }

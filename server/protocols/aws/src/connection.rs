@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use elastickv_access::{AccessKeyError, AuthenticationError, ConnectionSlot, Identity, Payer};
+use elastickv_access::{AccessKeyError, ConnectionSlot, Identity, Payer};
 use elastickv_store::{MEMORY_UNIT_BYTES, MemoryAccount, MemoryCharge, RequestNumber, Store};
 use elastickv_sys::clock::SharedClock;
 use elastickv_sys::random::SharedRandom;
@@ -307,9 +307,7 @@ impl HttpConnection {
         self.extend_deadline();
         if verified.is_err() {
             // The audit line does not name the key: a client that swaps its id and its secret would leak the secret.
-            let refusal =
-                AuthenticationError { why: "InvalidSignature", message: String::new(), actor: None };
-            drop(store.access().authorize_identified(Err(refusal), &[], call, self.address));
+            store.access().audit_failed_login(None, self.address, call);
         }
         let verified = verified?;
         let identity = key.ok_or_else(|| Refusal::new(RefusalKind::UnrecognizedClient, ""))?.identity;

@@ -209,13 +209,10 @@ async fn assume_role(connection: &HttpConnection, parameters: &Parameters<'_>) -
         return Err(error(400, "InvalidIdentityToken", text));
     }
     access.wait_for_key(request.token).await;
-    let audit =
-        |identified| drop(access.authorize_identified(identified, &[], ASSUME_ROLE, connection.address));
-    let (refused, response) = match access.begin_session(&request, port.clock.unix_ms(), &*port.random) {
+    let (actor, response) = match access.begin_session(&request, port.clock.unix_ms(), &*port.random) {
         Ok(credentials) => {
             let admitted = credentials.identity.admit_request();
             admitted.map_err(|(_, limit)| error(400, "Throttling", limit.to_string()))?;
-            audit(Ok(credentials.identity.clone()));
             return Ok(session_xml(&credentials));
         }
         Err(SessionError::TooLong { max_seconds }) => {
@@ -224,16 +221,14 @@ async fn assume_role(connection: &HttpConnection, parameters: &Parameters<'_>) -
             )));
         }
         Err(SessionError::OtherUser(login)) => {
-            let message = "no mapping gives the token the user in RoleArn".to_owned();
-            let response = denied(&message);
-            (AuthenticationError { why: "OtherUser", message, actor: Some(login.actor()) }, response)
+            (Some(login.actor()), denied("no mapping gives the token the user in RoleArn"))
         }
         Err(SessionError::Token(refused)) => {
             let response = token_error(&refused);
-            (refused, response)
+            (refused.actor, response)
         }
     };
-    audit(Err(refused));
+    access.audit_failed_login(actor.as_deref(), connection.address, ASSUME_ROLE);
     Err(response)
 }
 

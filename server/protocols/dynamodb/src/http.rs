@@ -212,7 +212,7 @@ impl Exchange<'_> {
         let address = &self.connection.address;
         let is_read = matches!(access, TableAccess::Read | TableAccess::Scan);
         let roles: &[Role] = if is_read { &[Role::Read] } else { &[Role::Read, Role::Write] };
-        service.port.store.access().authorize_identified(Ok(identity), roles, call, *address).map_err(
+        service.port.store.access().authorize_identified(identity, roles, call, *address).map_err(
             |reason| {
                 Error::new(
                     Exception::AccessDenied,

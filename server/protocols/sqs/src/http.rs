@@ -211,7 +211,7 @@ impl Exchange<'_> {
         let address = self.connection.address;
         let roles: &[Role] =
             if *access == OperationClass::Read { &[Role::Read] } else { &[Role::Read, Role::Write] };
-        let identity = store.access().authorize_identified(Ok(identity), roles, name, address);
+        let identity = store.access().authorize_identified(identity, roles, name, address);
         identity.map_err(|reason| {
             Code::AccessDenied.with(format!("User is not authorized to perform: sqs:{name} ({reason})"))
         })
