@@ -150,6 +150,7 @@ pub enum PlannedAction {
 impl GroupState {
     /// Applies an action. Adds the keys of the changed records to `touched`.
     pub fn perform(&mut self, action: &PlannedAction, touched: &mut BTreeSet<StateRecordKey>) {
+        self.check_invariants(action);
         match action {
             // These actions change only the tables, see [`GroupTables`](super::GroupTables).
             PlannedAction::PutRows { .. }
@@ -289,6 +290,36 @@ impl GroupState {
                 self.control_mut().keyring_version = Some(*at);
                 touched.insert(StateRecordKey::Control);
             }
+        }
+    }
+
+    /// These are debug assertions, because a panic would stop all replicas at the same entry, also after a restart.
+    fn check_invariants(&self, action: &PlannedAction) {
+        match action {
+            PlannedAction::AdvanceTimestamp { to } => {
+                debug_assert!(*to >= self.last_commit_ts, "the last commit timestamp must not decrease");
+            }
+            PlannedAction::RaiseCeiling { to } => {
+                debug_assert!(*to >= self.ceiling, "the ceiling must not decrease");
+            }
+            PlannedAction::RaiseOldest { to } => {
+                debug_assert!(*to >= self.oldest, "the watermark must not decrease");
+            }
+            PlannedAction::RaiseHorizon { to } => {
+                debug_assert!(Some(*to) >= self.horizon, "a forgotten request must not count as new");
+            }
+            PlannedAction::SetOwnership(next) => debug_assert!(
+                next.last_move >= self.ownership.last_move
+                    && next.last_restore >= self.ownership.last_restore,
+                "a move or a restore that has ended must not begin again"
+            ),
+            PlannedAction::DeleteRows(span) => {
+                debug_assert!(
+                    !self.ownership.owned.overlaps(span.keys()),
+                    "a group must keep the rows that it owns"
+                );
+            }
+            _ => {}
         }
     }
 
