@@ -31,6 +31,7 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 
+use crate::clock::TimestampRange;
 use crate::holds::Holds;
 use crate::steps::{QueuedStep, StepOutcome, StepRetryQueue, TransactionStep, TransactionStepError};
 use crate::timestamp_oracle::{BatchTimestamps, TimestampOracle};
@@ -400,13 +401,12 @@ impl ProposerTask {
         // A prepared transaction must not commit below the watermark.
         let prepared = self.group.with_state(|state| state.transactions.settled_up_to());
         let pinned = self.pins.oldest_pinned().map_or(prepared, |pinned| pinned.min(prepared));
-        watermark::next(
-            self.retention,
-            now,
-            self.group.timestamps(),
-            Some(pinned),
-            self.group.replica().next_expiry(),
-        )
+        let applied = self.group.timestamps();
+        let next =
+            watermark::next(self.retention, now, applied, Some(pinned), self.group.replica().next_expiry())?;
+        assert!(next > applied.oldest, "the watermark must increase");
+        assert!(next <= pinned, "the watermark must not pass a hold or a prepared transaction");
+        Some(next)
     }
 }
 
@@ -481,10 +481,18 @@ fn answer_all(
     // Release the timestamps before the callers are answered. A caller may read immediately, and that read
     // must not wait for these timestamps.
     timestamps.record_committed();
+    let TimestampRange { first, last } = timestamps.range;
     drop(timestamps);
+    assert_eq!(callers.len(), outcomes.len(), "each write of a batch must have its own outcome");
     for (queued, outcome) in callers.into_iter().zip(outcomes) {
         match outcome {
-            Ok(written) => queued.answer(Ok(written)),
+            Ok(written) => {
+                assert!(
+                    written.repeated || (first..=last).contains(&written.commit_ts),
+                    "a write must commit at a timestamp for which readers have waited"
+                );
+                queued.answer(Ok(written));
+            }
             Err(rejection) => match WriteError::from_rejection(rejection) {
                 Some(error) => queued.fail(error),
                 None => retries.send(queued),

@@ -100,8 +100,14 @@ impl TimestampOracle {
             if state.ceiling.term() == term {
                 let range = self.clock.allocate(count, Timestamp::MAX);
                 timestamps = Ok(range.map(|range| {
+                    let is_newest = state.in_flight.last() < Some(&range.first);
+                    assert!(is_newest || !self.clock.has_ceiling(), "timestamps must increase");
                     state.in_flight.insert(range.first);
                     let ceiling = state.ceiling.renewal(range.last, self.clock.wall_time());
+                    assert!(
+                        range.last <= ceiling.unwrap_or(state.ceiling.limit()),
+                        "a batch must stay under the ceiling, or raise it"
+                    );
                     BatchTimestamps { range, ceiling, term, oracle: self.clone() }
                 }));
             }
