@@ -150,7 +150,9 @@ impl Executor {
                 JobOutcome::Done(pause) => {
                     wait_for_budget(pause).await;
                     let done = (job as Box<dyn Any>).downcast::<WithOutput<J>>();
-                    return Ok(done.expect("a lane returns the job that it was given").output);
+                    let output = done.expect("a lane returns the job that it was given").output;
+                    assert!(output.is_some(), "a job must not succeed without a complete run");
+                    return Ok(output);
                 }
                 JobOutcome::Panicked => return Ok(None),
                 JobOutcome::Failed(error) => return Err(error),

@@ -80,6 +80,11 @@ impl Commits {
     /// Waits for the oldest commit, and answers its jobs if it has succeeded. Returns `None` if there is no commit.
     /// Cancellation loses nothing.
     pub async fn advance(&mut self) -> Option<()> {
+        assert_eq!(
+            self.results.len(),
+            self.batches.len(),
+            "each batch must get the result of its own commit"
+        );
         let result = self.results.next().await?;
         let jobs = self.batches.pop_front()?.jobs;
         match result {

@@ -58,7 +58,10 @@ impl LaneJobs {
     }
 
     pub fn enqueue(&mut self, entries: impl IntoIterator<Item = QueuedJob>) {
-        self.queue.extend(entries.into_iter().map(|queued| (queued.number, queued)));
+        for queued in entries {
+            let replaced = self.queue.insert(queued.number, queued);
+            assert!(replaced.is_none(), "a job must be queued only once");
+        }
     }
 
     /// Makes all jobs run again.
@@ -88,6 +91,7 @@ impl LaneJobs {
         freshness: Freshness,
         progress: &BatchProgress,
     ) -> Result<BatchEnd, StoreError> {
+        assert!(self.executed.is_empty(), "a commit must not answer the jobs of an earlier batch");
         let fetch_rounds = if pending.stall_timeout.is_some() { FETCH_ROUNDS } else { 0 };
         let Some(rows) = pending.open(true)?.after(predecessors)? else {
             return Ok(BatchEnd::PredecessorFails);

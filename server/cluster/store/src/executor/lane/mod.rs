@@ -113,6 +113,7 @@ impl Lane {
                 // Jobs are submitted under this lock, so none can arrive between the check and the removal.
                 let mut lanes = self.executor.lanes.lock();
                 if incoming.is_empty() {
+                    assert!(self.jobs.executed.is_empty(), "a lane must answer its jobs before it ends");
                     lanes.remove(&(self.group.id(), self.reach.clone()));
                     return;
                 }

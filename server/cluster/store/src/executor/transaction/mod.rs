@@ -541,6 +541,7 @@ impl Transaction {
     /// Closes the snapshot. Fails if the reads are too large to validate.
     pub(crate) fn finish(self) -> Result<FinishedTransaction, StoreError> {
         self.check_reads()?;
+        assert!(!self.snapshot.has_obstacles(), "a run that has missed rows must not commit");
         let rows = self.writes.take().into_rows();
         let mutations = Mutations::of(rows.iter().map(|(key, row)| match row {
             Some(Row { value, expire_at }) => {

@@ -57,8 +57,8 @@ impl WriteBuffer {
         [&self.base].into_iter().chain(&self.savepoints).map(|layer| &layer.rows)
     }
 
-    /// No savepoint may be open.
     pub fn into_rows(self) -> BTreeMap<Bytes, Option<Row>> {
+        assert!(self.savepoints.is_empty(), "the writes of an open savepoint would be lost");
         self.base.rows
     }
 
