@@ -254,8 +254,8 @@ impl Download {
         Ok(())
     }
 
-    /// The run must be empty.
     fn write_checkpoint(&mut self) -> Result<()> {
+        debug_assert_eq!(self.run.memory(), 0, "a checkpoint must not cover rows that are only in memory");
         let Some(file) = &mut self.file else { return Ok(()) };
         let pages = self.pages.iter().skip(self.saved_pages).cloned().collect();
         let checkpoint =
@@ -298,6 +298,7 @@ impl Download {
         (backup, id): (&BackupRef, &DownloadId),
         spans: &SpanSet,
     ) -> Result<Option<BTreeMap<Bytes, BackupRow>>> {
+        debug_assert!(self.is_complete, "a restore would delete the keys that its download still lacks");
         let mut newest = NewestRows::default();
         for (number, page) in self.pages.iter().enumerate() {
             if !spans.overlaps(page.span.keys()) {

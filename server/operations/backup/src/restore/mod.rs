@@ -293,6 +293,10 @@ impl Backups {
             result = transfer.compare(groups, Some(writer), &written) => result?,
             () = checkpoints => {}
         }
+        debug_assert!(
+            selection.replaced.without(&so_far().finished).is_empty(),
+            "a restore must write all its keys before it commits"
+        );
         Ok(RestoreEvent::Written(so_far()))
     }
 

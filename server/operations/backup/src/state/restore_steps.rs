@@ -7,6 +7,8 @@
 //!
 //! The next step follows from the replicated record alone, so each leader of the control group continues where its
 //! predecessor has stopped. The result of a step is an event. An event that does not fit the phase has no effect.
+//!
+//! The invariants of a restore are debug assertions, because a panic would stop one leader after the other.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroU64;
@@ -23,7 +25,7 @@ const BASE_BLOCKED_TIME: Duration = Duration::from_mins(5);
 const MIN_BYTES_PER_SECOND: NonZeroU64 = NonZeroU64::new(256 << 10).expect("it is not zero");
 const MIN_ROWS_PER_SECOND: NonZeroU64 = NonZeroU64::new(1_000).expect("it is not zero");
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum RestoreStep {
     /// The replicas download the rows of the backup. Clients still use the keys.
     Download,
@@ -105,8 +107,10 @@ impl RunningRestore {
 
     /// Returns whether the event fits the phase.
     fn apply(&mut self, event: RestoreEvent) -> bool {
-        use RestoreStep::{Block, Download, Write};
-        match (self.next_step(), event) {
+        use RestoreStep::{Block, Download, Unblock, Write};
+        let step = self.next_step();
+        let chosen_ts = self.outcome.commit_ts;
+        match (step, event) {
             (Download | Block | Write, RestoreEvent::Blocking { groups, at }) => {
                 self.groups.extend(groups);
                 self.blocked_at.get_or_insert(at);
@@ -129,6 +133,12 @@ impl RunningRestore {
             }
             _ => return false,
         }
+        debug_assert!(self.next_step() >= step, "a restore must not return to an earlier step");
+        debug_assert!(step != Unblock, "a committed restore must not change");
+        debug_assert!(
+            chosen_ts.is_none() || chosen_ts == self.outcome.commit_ts,
+            "all rows of a restore must have one timestamp"
+        );
         true
     }
 }
