@@ -184,3 +184,128 @@ impl DownloadFile {
         Some(record)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use elastickv_repository::{Location, Repository};
+    use elastickv_sys::files::SystemFiles;
+    use elastickv_types::{ClusterId, SpanSet, Timestamp};
+    use tempfile::TempDir;
+
+    use super::*;
+
+    struct Fixture {
+        dir: TempDir,
+        backup: Arc<Backup>,
+        id: DownloadId,
+    }
+
+    impl Fixture {
+        async fn new() -> Self {
+            let dir = tempfile::tempdir().unwrap();
+            let repository = Repository::open(&Location::Directory(dir.path().to_owned())).unwrap();
+            let at = Timestamp::from_unix_ms(1_800_000_000_000);
+            let backup = Backup::create(repository, (ClusterId::from_bytes([1; 16]), at, false), None);
+            let id = DownloadId {
+                plan: [1; 16],
+                backup_id: "backup".to_owned(),
+                at,
+                spans: SpanSet::all(),
+                renames: Vec::new(),
+                includes_full_copy: true,
+            };
+            Self { dir, backup: Arc::new(backup.await.unwrap()), id }
+        }
+
+        fn create(&self) -> DownloadFile {
+            let key = DownloadKey::OfBackup(self.backup.clone());
+            DownloadFile::create(&SystemFiles, &self.dir.path().join("1"), &self.id, key).unwrap()
+        }
+
+        fn resume(&self) -> Option<(DownloadFile, Vec<Checkpoint>)> {
+            DownloadFile::resume(&SystemFiles, &self.dir.path().join("1"), &self.id, self.backup.clone())
+        }
+
+        /// The positions of the checkpoints that a new process finds.
+        fn positions(&self) -> Option<Vec<usize>> {
+            Some(self.resume()?.1.iter().map(|checkpoint| checkpoint.position).collect())
+        }
+    }
+
+    fn rows(position: usize) -> Vec<BackupRow> {
+        vec![BackupRow::tombstone(position.to_string().into())]
+    }
+
+    /// Appends a page and its checkpoint.
+    fn append(file: &mut DownloadFile, position: usize) -> Page {
+        let page = file.append_page(&rows(position)).unwrap();
+        let checkpoint =
+            Checkpoint { pages: vec![page.clone()], position, runs: position, is_complete: false };
+        file.append_checkpoint(&checkpoint).unwrap();
+        page
+    }
+
+    #[tokio::test]
+    async fn a_download_continues_before_a_torn_checkpoint() {
+        let fixture = Fixture::new().await;
+        let mut file = fixture.create();
+        append(&mut file, 1);
+        let intact = file.journal_bytes;
+        append(&mut file, 2);
+        assert_eq!(fixture.positions(), Some(vec![1, 2]));
+        for length in intact..intact + 2 * LENGTH_BYTES {
+            file.journal.set_len(length).unwrap();
+            let (mut resumed, checkpoints) = fixture.resume().unwrap();
+            assert_eq!(checkpoints.len(), 1);
+            append(&mut resumed, 3);
+            assert_eq!(fixture.positions(), Some(vec![1, 3]));
+        }
+    }
+
+    #[tokio::test]
+    async fn the_checkpoints_after_a_torn_one_never_return() {
+        let fixture = Fixture::new().await;
+        let mut file = fixture.create();
+        let first = file.journal_bytes;
+        append(&mut file, 1);
+        append(&mut file, 2);
+        file.journal.write_all_at(&[0; 16], first + LENGTH_BYTES).unwrap();
+        let (mut resumed, checkpoints) = fixture.resume().unwrap();
+        assert!(checkpoints.is_empty());
+        append(&mut resumed, 3);
+        assert_eq!(fixture.positions(), Some(vec![3]));
+    }
+
+    #[tokio::test]
+    async fn a_download_begins_again_if_a_checkpoint_lists_a_lost_page() {
+        let fixture = Fixture::new().await;
+        let mut file = fixture.create();
+        append(&mut file, 1);
+        append(&mut file, 2);
+        for length in (0..file.page_bytes).rev() {
+            file.pages.set_len(length).unwrap();
+            assert_eq!(fixture.positions(), None, "a new page would take the place of the lost one");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_page_of_another_attempt_is_refused() {
+        let fixture = Fixture::new().await;
+        let mut earlier = fixture.create();
+        let mut stored = vec![0; append(&mut earlier, 1).stored_bytes as usize];
+        earlier.pages.read_exact_at(&mut stored, 0).unwrap();
+        let mut file = fixture.create();
+        let page = append(&mut file, 2);
+        assert_eq!(file.read_page(0, page.stored_bytes).unwrap(), rows(2));
+        file.pages.write_all_at(&stored, 0).unwrap();
+        assert_eq!(file.read_page(0, page.stored_bytes).unwrap_err().kind(), io::ErrorKind::InvalidData);
+    }
+
+    #[tokio::test]
+    async fn the_files_of_another_plan_are_not_used() {
+        let mut fixture = Fixture::new().await;
+        append(&mut fixture.create(), 1);
+        fixture.id.plan = [2; 16];
+        assert_eq!(fixture.positions(), None);
+    }
+}
