@@ -176,3 +176,26 @@ fn a_slow_voter_cannot_replace_a_running_one_but_one_that_is_down() {
     nodes.truncate(2);
     assert!(judge(&nodes).control().unfit_to_replace("n2").is_empty());
 }
+
+#[test]
+fn blocked_keys_and_lost_rows_limit_the_verdict_of_a_working_group() {
+    let faults: [fn(&mut v1::Group); 3] = [
+        |leader| leader.blocked_by_restore = true,
+        |leader| leader.blocked_by_recovery = true,
+        |leader| leader.damage = Some(v1::Damage { lost_rows: 1, ..Default::default() }),
+    ];
+    let verdicts = faults.map(|fault| {
+        let mut nodes = with_data_group(false);
+        fault(&mut nodes[0].groups[1]);
+        let health = judge(&nodes);
+        (health.reads(), health.writes(), health.is_healthy())
+    });
+    assert_eq!(verdicts, [(Service::Partial, Service::Partial, false); 3]);
+}
+
+#[test]
+fn a_follower_that_has_not_applied_the_end_of_a_restore_blocks_no_keys() {
+    let mut nodes = cluster("abc", 3);
+    nodes[1].groups[0].blocked_by_restore = true;
+    assert!(judge(&nodes).is_healthy());
+}
