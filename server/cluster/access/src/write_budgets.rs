@@ -220,6 +220,23 @@ mod tests {
     }
 
     #[test]
+    fn the_unlisted_tables_of_a_user_share_one_budget() {
+        let mut budgets = WriteBudgets::new(RETENTION);
+        let spans = Span::with_prefix(key_spaces::DYNAMODB_DATASETS).into();
+        budgets.set_resources(&[ResourceKeys { resource: None, spans }]);
+        let terms = BudgetTerms { quota: 0, is_full: false, room: 1 };
+        let now = Instant::now();
+        let mut fits = |table: u8, user| {
+            let key = Bytes::from([key_spaces::DYNAMODB_DATASETS, &[table]].concat());
+            let written = WrittenBytes { values: terms.budget() * 2 / 5, overhead: 0 };
+            let account = budgets.account_of(&key, Some(Payer::named(user)));
+            account.is_none_or(|account| budgets.spend(account, written, terms, now).is_some())
+        };
+        assert_eq!([1, 2, 3].map(|table| fits(table, "noisy")), [true, true, false]);
+        assert!(fits(4, "quiet"));
+    }
+
+    #[test]
     fn a_row_belongs_to_its_resource_or_is_a_definition() {
         let mut budgets = WriteBudgets::new(RETENTION);
         let definition = Bytes::from_static(b"\xff\xffdtHASH");
