@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 
 pub(crate) struct CurrentRows<'a>(pub &'a Store, pub Consistency);
 
-fn scan_of(Span { start, end }: Span) -> RangeScan {
+pub(crate) fn scan_of(Span { start, end }: Span) -> RangeScan {
     RangeScan {
         start,
         end,

@@ -12,7 +12,7 @@ use elastickv_consensus::{
     TakeSnapshotError,
 };
 use elastickv_fsm::Rejection;
-use elastickv_lifecycle::{DekError, GateError, Judgement, SuppliedError};
+use elastickv_lifecycle::{DekError, DeletionError, GateError, Judgement, KeyChangeError, SuppliedError};
 use elastickv_repository::BackupError;
 use elastickv_store::{StepRejection, StoreError};
 use elastickv_txn::{LimitError, ReadFailure, WriteError};
@@ -182,7 +182,24 @@ impl ErrorResponse {
         }
     }
 
-    /// The state machine rejected an operation.
+    pub fn key_change(group: &GroupHandle, error: KeyChangeError) -> Self {
+        use KeyChangeError as E;
+        match error {
+            E::Propose(error) => Self::proposal(group, error),
+            E::Gate(error) => Self::gate(group, error),
+            E::Backup(error) => error.into(),
+            E::NoKeys => Self::precondition(ErrorReason::NotBootstrapped, error),
+            E::KekMismatch(_) => Self::precondition(ErrorReason::KekMismatch, error),
+            E::Unreachable(_) => Self::new(Code::Unavailable, ErrorReason::Unreachable, error),
+            E::TooManyAccessKeys => Self::malformed(error),
+            E::BadResource(_) => Self::bad_request(ErrorReason::BadResource, error),
+            E::Deletion(DeletionError::Refused(_)) => Self::precondition(ErrorReason::ErasureRefused, error),
+            E::Deletion(DeletionError::Failed(_)) => {
+                Self::new(Code::Unavailable, ErrorReason::NotReady, error)
+            }
+        }
+    }
+
     pub fn gate(group: &GroupHandle, error: GateError) -> Self {
         match error {
             GateError::Propose(error) => Self::proposal(group, error),
@@ -190,6 +207,7 @@ impl ErrorResponse {
         }
     }
 
+    /// The state machine rejected an operation.
     pub fn rejected(rejection: &Rejection) -> Self {
         let refusal =
             |code| Self::relayed(code, rejection.name().to_owned(), rejection).with("code", rejection.code());

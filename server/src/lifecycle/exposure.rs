@@ -12,8 +12,9 @@ use elastickv_kek::kms::KmsService;
 use elastickv_kek::{KekUri, file};
 use elastickv_lifecycle::exposure::{
     BackupEvidence, CredentialKind, Exposure, ExposureEvidence, KekCustody, MemberCredential, MemberSecrets,
-    SecretPlace, StoredSecrets, keks_beside_data,
+    SecretPlace, StoredSecrets, fingerprint, keks_beside_data,
 };
+use elastickv_lifecycle::save_upkeep;
 use elastickv_store::{Call, Consistency, Procedure, ReadAt, Requester, StoreError};
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::worker::WorkerError;
@@ -21,9 +22,7 @@ use elastickv_sys::{devices, task};
 use elastickv_types::NodeName;
 use elastickv_types::key_spaces::NAME_SECRET;
 use futures_util::future::join_all;
-use sha2::{Digest, Sha256};
 
-use super::save_upkeep;
 use crate::node::Node;
 
 /// `elastickv-admin` waits two seconds for the whole result.
@@ -126,12 +125,6 @@ async fn stored_secrets(node: &Node) -> Result<StoredSecrets, StoreError> {
         session_secrets,
         name_secret: row.map(|row| UnixMillis::new(row.commit_ts.unix_ms())),
     })
-}
-
-/// Identifies a secret that is too long to be guessed.
-pub fn fingerprint(secret: impl AsRef<[u8]>) -> u64 {
-    let hash = Sha256::new_with_prefix("elastickv/secret-fingerprint").chain_update(secret).finalize();
-    u64::from_be_bytes(hash.first_chunk().copied().unwrap_or_default())
 }
 
 /// `None` stands for the environment.

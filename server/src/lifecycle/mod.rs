@@ -1,6 +1,6 @@
 //! Connects the `lifecycle` crate, which runs encryption operations, to the Raft groups and members of the cluster.
 
-pub mod driver;
+mod driver;
 pub mod exposure;
 mod facts;
 mod groups;
@@ -12,11 +12,9 @@ mod sidecars;
 
 use std::sync::Arc;
 
-use elastickv_consensus::ProposeError;
-use elastickv_fsm::{Command, CommandAnswer, UnixMillis, UpkeepChange};
-use elastickv_lifecycle::{ClusterGroups, Operations, OperationsParts};
+use elastickv_fsm::UnixMillis;
+use elastickv_lifecycle::{Operations, OperationsParts};
 
-use crate::error_response::ErrorResponse;
 use crate::node::Node;
 
 pub(crate) use facts::{capability, capability_in, key_wraps, member_facts};
@@ -44,14 +42,4 @@ pub fn start(node: &Arc<Node>, started_ms: u64) -> Arc<Operations> {
             .start("required encryption", required::enable_encryption(node.clone(), operations.clone()));
     }
     operations
-}
-
-pub(crate) async fn save_upkeep(node: &Node, change: UpkeepChange) -> Result<(), ErrorResponse> {
-    match node.propose(Command::Upkeep(change)).await.map(|answer| answer.result) {
-        Ok(CommandAnswer::Done(Ok(_))) => Ok(()),
-        other => Err(ErrorResponse::proposal(
-            node.control_group(),
-            other.err().unwrap_or(ProposeError::OutcomeUnknown),
-        )),
-    }
 }

@@ -8,8 +8,8 @@ use elastickv_backup::{BackupState, RewrappedBackups};
 use elastickv_fsm::{
     CommandOrigin, DailyWindow, Erasure, ErasureStage, GoalPhase, KeyGoal, KeyPolicy, UpkeepChange,
 };
-use elastickv_lifecycle::exposure::{Exposure, Revealed, Theft};
-use elastickv_lifecycle::policy;
+use elastickv_lifecycle::exposure::{Exposure, Revealed, Theft, fingerprint};
+use elastickv_lifecycle::{GoalRequest, GoalStep, KeyChangeError, KeyDriver, Wish, policy, save_upkeep};
 use elastickv_proto::v1;
 use elastickv_proto::v1::erasure_status::State;
 use elastickv_proto::v1::key_upkeep_server::KeyUpkeep;
@@ -21,9 +21,7 @@ use super::operations::OperationRunner;
 use super::{RpcResult, backup, wire};
 use crate::convert::encryption;
 use crate::error_response::ErrorResponse;
-use crate::lifecycle::driver::{GoalRequest, GoalStep, KeyDriver, Wish};
-use crate::lifecycle::exposure::{self, fingerprint};
-use crate::lifecycle::save_upkeep;
+use crate::lifecycle::exposure;
 use crate::listener::{Caller, previewed};
 
 #[derive(Debug)]
@@ -116,6 +114,10 @@ fn policy_text(KeyPolicy { max_age_ms, window, rate, lock_within_ms }: KeyPolicy
 }
 
 impl KeyUpkeepService {
+    fn refusal(&self, error: impl Into<KeyChangeError>) -> ErrorResponse {
+        ErrorResponse::key_change(self.runner.node.control_group(), error.into())
+    }
+
     fn policy_status(&self) -> v1::KeyPolicyStatus {
         let node = &self.runner.node;
         let control = node.control_state();
@@ -185,7 +187,11 @@ impl KeyUpkeepService {
     async fn receipt(&self, erasure: &Erasure) -> Result<Option<v1::ErasureReceipt>, ErrorResponse> {
         use v1::erasure_receipt::{Backup, Member};
         let ErasureStage::Erased { deletion, purge, kek, at } = &erasure.stage else { return Ok(None) };
-        let evidence = self.driver.erasure_evidence(erasure, deletion, *at).await?;
+        let evidence = self
+            .driver
+            .erasure_evidence(erasure, deletion, *at)
+            .await
+            .map_err(|error| self.refusal(error))?;
         let members = evidence.members.into_iter().map(|(name, searched)| Member {
             name: name.to_string(),
             checked_ms: searched.at_ms,
@@ -205,7 +211,11 @@ impl KeyUpkeepService {
             deleted_ms: deletion.at.unix_ms(),
             finished_ms: at.get(),
             existed: erasure.has_existed,
-            exists_again: self.driver.resource_exists(&erasure.resource).await?,
+            exists_again: self
+                .driver
+                .resource_exists(&erasure.resource)
+                .await
+                .map_err(|error| self.refusal(error))?,
             retired_key_ids: purge.keys.iter().map(|key| key.get()).collect(),
             kek: Some(encryption::kek(kek)),
             kek_is_replaced: self.runner.node.store.kek().is_some_and(|now| now.identity() != kek.identity()),
@@ -218,7 +228,13 @@ impl KeyUpkeepService {
 
     async fn erasure_state(&self, resource: &str, is_repeated: bool) -> Result<State, ErrorResponse> {
         let mut earlier_refusal = String::new();
-        if let Some(last) = self.driver.last_erasure(resource).await?.filter(|_| !is_repeated) {
+        if let Some(last) = self
+            .driver
+            .last_erasure(resource)
+            .await
+            .map_err(|error| self.refusal(error))?
+            .filter(|_| !is_repeated)
+        {
             if let Some(receipt) = self.receipt(&last).await? {
                 return Ok(State::Receipt(receipt));
             }
@@ -230,7 +246,7 @@ impl KeyUpkeepService {
                 _ => {}
             }
         }
-        let plan = self.driver.plan_erasure(resource).await?;
+        let plan = self.driver.plan_erasure(resource).await.map_err(|error| self.refusal(error))?;
         Ok(State::Plan(v1::ErasurePlan { exists: plan.exists, copies: plan.copies, earlier_refusal }))
     }
 
@@ -268,14 +284,16 @@ impl KeyUpkeep for KeyUpkeepService {
             return Ok(previewed(&[]));
         }
         if new != old {
-            save_upkeep(&self.runner.node, UpkeepChange::Policy(new)).await?;
+            save_upkeep(&*self.runner.node, UpkeepChange::Policy(new))
+                .await
+                .map_err(|error| self.refusal(error))?;
         }
         Ok(Response::new(v1::KeyPolicyStatus { changed: new != old, ..self.policy_status() }))
     }
 
     async fn inspect_kek(&self, request: Request<v1::KekChangeRequest>) -> RpcResult<v1::KekInspection> {
         self.runner.check_cluster(&request.get_ref().expected_cluster_id)?;
-        let (_, standing) = self.driver.kek_standing().await?;
+        let (_, standing) = self.driver.kek_standing().await.map_err(|error| self.refusal(error))?;
         let waiting = self
             .runner
             .operations
@@ -329,10 +347,10 @@ impl KeyUpkeep for KeyUpkeepService {
         let rate = ByteRate::from_u64(request.rate);
         let request = GoalRequest { origin, wish, rate };
         if caller.is_preview {
-            self.driver.check_goal(request).await?;
+            self.driver.check_goal(request).await.map_err(|error| self.refusal(error))?;
             return Ok(previewed(&["the preflight checks of the later steps"]));
         }
-        let is_new = self.driver.set_goal(request).await?;
+        let is_new = self.driver.set_goal(request).await.map_err(|error| self.refusal(error))?;
         Ok(Response::new(self.goal_status(is_new)))
     }
 
@@ -373,7 +391,7 @@ impl KeyUpkeep for KeyUpkeepService {
             self.runner.cluster_view().await?;
             return Ok(previewed(&[]));
         }
-        let changed = self.driver.set_goal_phase(phase, origin).await?;
+        let changed = self.driver.set_goal_phase(phase, origin).await.map_err(|error| self.refusal(error))?;
         Ok(Response::new(self.goal_status(changed)))
     }
 }

@@ -43,6 +43,7 @@ mod wire;
 
 use std::sync::Arc;
 
+use elastickv_lifecycle::KeyDriver;
 use elastickv_proto::admin_server::AdminServer;
 use elastickv_proto::distribution_server::DistributionServer;
 use elastickv_proto::encryption_admin_server::EncryptionAdminServer;
@@ -102,7 +103,15 @@ pub fn start_services(
     let backups = backup::start(node);
     upkeep::start(node, &operations);
     crate::issuer_keys::start(&node.store);
-    let driver = lifecycle::driver::KeyDriver::start(node, &operations, &backups, protocols);
+    let protocols = protocols.map(|protocols| Box::new(protocols) as _);
+    let driver = KeyDriver::start(
+        &node.store,
+        node.clone(),
+        &operations,
+        &backups,
+        protocols,
+        node.config.gc_retention,
+    );
     let router = Router::default()
         .with(large!(RawKvServer::from_arc(node.clone())))
         .with(large!(TransactionalKvServer::from_arc(node.clone())))

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use elastickv_fsm::{ControlState, EncryptionStage, UnixMillis};
 use elastickv_types::{KekLabel, NodeName};
 use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 
 /// A message lists at most this many names.
 const MAX_NAMES: usize = 10;
@@ -189,6 +190,12 @@ fn readable_names(control: &ControlState) -> Option<ExposureCause> {
     control.rewritten().filter(|_| control.files_encrypted.is_none())?;
     let message = "older files show the names of keys and objects, and can be forged".to_owned();
     Some(Theft::Disk.reveals(Revealed::NoValues, "ReadableNames", message).advise("{cli} encryption rewrite"))
+}
+
+/// Identifies a secret that is too long to be guessed.
+pub fn fingerprint(secret: impl AsRef<[u8]>) -> u64 {
+    let hash = Sha256::new_with_prefix("elastickv/secret-fingerprint").chain_update(secret).finalize();
+    u64::from_be_bytes(hash.first_chunk().copied().unwrap_or_default())
 }
 
 fn wraps_deks(control: &ControlState, kek: &KekLabel) -> bool {

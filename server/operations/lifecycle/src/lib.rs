@@ -15,11 +15,15 @@
 //! Operations propose only to the control group. The leaders of data groups follow its state by themselves, and an
 //! operation waits until the members report that they have done so (ADR 50).
 //!
-//! This crate accesses the cluster through two traits: [`ClusterGroups`] for the control group, and [`ClusterMembers`]
-//! for its members. It knows no wire format and does not use the Raft library.
+//! A *goal*, such as that of `replace-deks` or `erase`, needs several operations. [`KeyDriver`] begins one after the other.
+//!
+//! Operations access the cluster through two traits: [`ClusterGroups`] for the control group, and [`ClusterMembers`]
+//! for its members. This crate knows no wire format and does not use the Raft library.
 
 mod admission;
 mod cluster_version;
+mod driver;
+mod erasure;
 pub mod exposure;
 mod keks;
 mod key_work;
@@ -36,6 +40,8 @@ mod tests;
 
 pub use admission::AdmitError;
 pub use cluster_version::RaiseVersionError;
+pub use driver::{DriverHost, GoalRequest, GoalStep, KeyChangeError, KeyDriver, Wish, save_upkeep};
+pub use erasure::{DeletionError, ErasableData, ErasedResource};
 pub use keks::{KEK_TIMEOUT, Keks, SharedKeks, UsedKek};
 pub use key_work::{KeyWork, Obstacle};
 pub use member_report::{

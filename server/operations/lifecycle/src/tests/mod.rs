@@ -5,6 +5,7 @@
 mod data_groups;
 pub mod facts;
 mod gates;
+mod goals;
 mod interrupted;
 mod operating;
 mod registering;

@@ -4,39 +4,27 @@ use std::collections::BTreeSet;
 
 use elastickv_backup::{BackupState, RewrappedBackups};
 use elastickv_fsm::{KekGoal, KekLeak, SecretFingerprints, UnixMillis, UpkeepChange};
-use elastickv_lifecycle::exposure::keks_beside_data;
-use elastickv_lifecycle::{ClusterView, KekStanding, Keks, Obstacle, rewrapped_at};
 use elastickv_sys::safety_rules::SafetyRule;
-use elastickv_types::{ErrorReason, KekLabel};
-use tonic::Code;
+use elastickv_types::KekLabel;
 
-use super::KeyDriver;
-use crate::error_response::ErrorResponse;
-use crate::lifecycle::exposure::{ask_members, fingerprint};
-use crate::lifecycle::save_upkeep;
-
-#[derive(Debug)]
-pub(crate) struct LeakProgress {
-    /// No DEK from before the leak is left, and the schedule has a new backup.
-    pub is_contained: bool,
-    pub backup_problem: Option<String>,
-}
+use super::{KeyChangeError, KeyDriver};
+use crate::exposure::{fingerprint, keks_beside_data};
+use crate::{ClusterView, KekStanding, Keks, Obstacle, rewrapped_at};
 
 impl KeyDriver {
-    pub(crate) async fn kek_standing(&self) -> Result<(Keks, KekStanding), ErrorResponse> {
+    pub async fn kek_standing(&self) -> Result<(Keks, KekStanding), KeyChangeError> {
         let has_keys = self.cluster_view().await?.control.stage.bootstrap().is_some();
-        let no_keys = || ErrorResponse::precondition(ErrorReason::NotBootstrapped, "the cluster has no keys");
-        let keks = self.node.keys.as_ref().filter(|_| has_keys).ok_or_else(no_keys)?.keks();
-        let standing = self.operations.kek_standing(&keks).await;
-        Ok((keks, standing.map_err(|error| ErrorResponse::gate(self.node.control_group(), error))?))
+        let keks =
+            self.operations.parts.keks.as_ref().filter(|_| has_keys).ok_or(KeyChangeError::NoKeys)?.get();
+        let standing = self.operations.kek_standing(&keks).await?;
+        Ok((keks, standing))
     }
 
     /// The leader's KEKs, if the current one wraps all DEKs. The checks of the rewrap have shown that all members have it.
-    async fn established_kek(&self) -> Result<(Keks, KekLabel), ErrorResponse> {
+    async fn established_kek(&self) -> Result<(Keks, KekLabel), KeyChangeError> {
         let (keks, standing) = self.kek_standing().await?;
         if !standing.outdated.is_empty() {
-            let text = "the KEK of the leader does not wrap the DEKs yet";
-            return Err(ErrorResponse::precondition(ErrorReason::KekMismatch, text));
+            return Err(KeyChangeError::KekMismatch("the KEK of the leader does not wrap the DEKs yet"));
         }
         Ok((keks, standing.current))
     }
@@ -51,9 +39,9 @@ impl KeyDriver {
     }
 
     /// Whether another KEK than the current one was on a disk with data, and has wrapped DEKs that are not retired.
-    pub(crate) async fn was_kek_beside_data(&self, standing: &KekStanding) -> bool {
-        let members = ask_members(&self.node, self.node.config.request_timeout).await;
-        let control = self.node.control_state();
+    pub async fn was_kek_beside_data(&self, standing: &KekStanding) -> bool {
+        let members = self.host.clone().member_secrets().await;
+        let control = self.control_state();
         let is_earlier = |kek: &KekLabel| kek.identity() != standing.current.identity();
         let has_old_deks = !standing.outdated.is_empty()
             || control.keys.unretired().any(|(_, row)| Some(row.created) <= rewrapped_at(&control));
@@ -61,13 +49,14 @@ impl KeyDriver {
             || (has_old_deks && keks_beside_data(&control, &members).into_iter().any(is_earlier))
     }
 
-    pub(crate) async fn rewrap_backups(&self) -> Result<RewrappedBackups, ErrorResponse> {
+    pub(super) async fn rewrap_backups(&self) -> Result<RewrappedBackups, KeyChangeError> {
         let (keks, label) = self.established_kek().await?;
         Ok(self.backups.rewrap(&keks.current, &label).await?)
     }
 
     /// Records that the KEK before the current one has leaked. A later call records that the leak is contained, if it is.
-    pub(crate) async fn record_leak(&self) -> Result<LeakProgress, ErrorResponse> {
+    /// Returns the problem of the backups, if it delays that.
+    pub(super) async fn record_leak(&self) -> Result<Option<String>, KeyChangeError> {
         let _changing = self.changing.lock().await;
         let view = self.cluster_view().await?;
         let control = &view.control;
@@ -79,16 +68,16 @@ impl KeyDriver {
             Some(leak) => leak.clone(),
             None => self.new_leak(&view).await?,
         };
-        let backups = BackupState::of(&self.node.store)?;
+        let backups = BackupState::of(&self.store)?;
         let rows = control.keys.unretired().map(|(_, row)| row);
         let leaked = Vec::from_iter(rows.filter(|row| row.created <= leak.index));
         // The new backup may have begun before the leak was recorded.
-        let new_backup = self.node.store.kek().and_then(|kek| backups.scheduled_since(&kek));
+        let new_backup = self.store.kek().and_then(|kek| backups.scheduled_since(&kek));
         if let Some(from) = new_backup {
             leak.backups_before = leak.backups_before.min(UnixMillis::new(from.unix_ms()));
         }
         if leaked.is_empty() && (backups.schedule.is_none() || new_backup.is_some()) {
-            leak.contained_at.get_or_insert(self.node.wall_time());
+            leak.contained_at.get_or_insert(self.wall_time());
         }
         let is_contained = leak.contained_at.is_some();
         if recorded != Some(&leak) {
@@ -96,45 +85,38 @@ impl KeyDriver {
             if recorded.is_none_or(|recorded| recorded.contained_at != leak.contained_at) {
                 self.end_sessions().await?;
             }
-            save_upkeep(&self.node, UpkeepChange::Leak(leak)).await?;
+            self.save(UpkeepChange::Leak(leak)).await?;
         }
-        Ok(LeakProgress { is_contained, backup_problem: backups.problems().next().map(ToString::to_string) })
+        Ok(backups.problems().next().filter(|_| !is_contained).map(ToString::to_string))
     }
 
-    async fn end_sessions(&self) -> Result<(), ErrorResponse> {
+    async fn end_sessions(&self) -> Result<(), KeyChangeError> {
         if SafetyRule::LeakEndsSessions.is_disabled() {
             return Ok(());
         }
-        self.node.store.users().replace_session_secrets().await.map_err(|error| {
-            let text = format!("cannot replace the secrets of the temporary credentials: {error}");
-            ErrorResponse::new(Code::Unavailable, ErrorReason::Unreachable, text)
+        self.store.users().replace_session_secrets().await.map_err(|error| {
+            KeyChangeError::Unreachable(format!(
+                "cannot replace the secrets of the temporary credentials: {error}"
+            ))
         })
     }
 
-    async fn new_leak(&self, view: &ClusterView) -> Result<KekLeak, ErrorResponse> {
-        let node = &self.node;
+    async fn new_leak(&self, view: &ClusterView) -> Result<KekLeak, KeyChangeError> {
         let (_, successor) = self.established_kek().await?;
-        let never = || ErrorResponse::precondition(ErrorReason::KekMismatch, "the KEK was never replaced");
-        let kek = view.control.upkeep.replaced_kek.clone().ok_or_else(never)?;
+        let never = KeyChangeError::KekMismatch("the KEK was never replaced");
+        let kek = view.control.upkeep.replaced_kek.clone().ok_or(never)?;
         let mut secrets = BTreeSet::new();
-        for (name, answer) in ask_members(node, node.config.request_timeout).await {
-            let silent = || {
-                ErrorResponse::new(
-                    Code::Unavailable,
-                    ErrorReason::Unreachable,
-                    format!("{name} does not answer"),
-                )
-            };
+        for (name, answer) in self.host.clone().member_secrets().await {
+            let silent = || KeyChangeError::Unreachable(format!("{name} does not answer"));
             secrets.extend(answer.ok_or_else(silent)?.credentials.iter().map(|it| it.fingerprint));
         }
-        let secrets = SecretFingerprints::new(secrets.into_iter().collect());
-        let secrets =
-            secrets.ok_or_else(|| ErrorResponse::malformed("the access files have too many access keys"))?;
+        let secrets = SecretFingerprints::new(secrets.into_iter().collect())
+            .ok_or(KeyChangeError::TooManyAccessKeys)?;
         Ok(KekLeak {
             kek,
             successor: fingerprint(successor.identity()),
             index: view.applied,
-            backups_before: node.wall_time(),
+            backups_before: self.wall_time(),
             contained_at: None,
             secrets,
         })

@@ -4,16 +4,14 @@ use elastickv_fsm::{
     ActorName, CommandOrigin, Erasure, GoalPhase, JobChange, JobPhase, KekGoal, KeyGoal, ReasonText,
     UpkeepChange,
 };
-use elastickv_lifecycle::ClusterView;
-use elastickv_types::{ByteRate, ErrorReason};
+use elastickv_types::{ByteRate, LogIndex};
 
-use super::{GoalProgress, KeyDriver};
-use crate::error_response::ErrorResponse;
-use crate::lifecycle::exposure::fingerprint;
-use crate::lifecycle::save_upkeep;
+use super::{GoalProgress, KeyChangeError, KeyDriver};
+use crate::exposure::fingerprint;
+use crate::{ClusterView, OperationRequestError};
 
 #[derive(Clone, derive_more::Debug)]
-pub(crate) enum Wish {
+pub enum Wish {
     Encrypt,
     ReplaceDeks,
     ReplaceKek {
@@ -24,25 +22,46 @@ pub(crate) enum Wish {
 }
 
 #[derive(Debug)]
-pub(crate) struct GoalRequest {
+pub struct GoalRequest {
     pub origin: CommandOrigin,
     pub wish: Wish,
     pub rate: Option<ByteRate>,
 }
 
+/// The goal of a new request, before its wish is added. It continues the last goal, unless that has ended.
+pub(crate) fn join(
+    last: Option<&KeyGoal>,
+    applied: LogIndex,
+    origin: CommandOrigin,
+    rate: Option<ByteRate>,
+) -> KeyGoal {
+    let unfinished = last.filter(|goal| !goal.phase.is_over());
+    KeyGoal {
+        origin,
+        // An earlier start would adopt the erasures of a cancelled goal.
+        begun: unfinished.map_or(applied, |goal| goal.begun),
+        requested: applied,
+        rate: rate.or(unfinished.and_then(|goal| goal.rate)),
+        phase: GoalPhase::Running,
+        encrypts: unfinished.is_some_and(|goal| goal.encrypts),
+        replaces_deks_until: unfinished.and_then(|goal| goal.replaces_deks_until),
+        kek: unfinished.and_then(|goal| goal.kek),
+    }
+}
+
 impl KeyDriver {
     /// The current or the last goal.
-    pub(crate) fn goal(&self) -> Option<KeyGoal> {
-        self.node.control_state().goals.goal.clone()
+    pub fn goal(&self) -> Option<KeyGoal> {
+        self.control_state().goals.goal.clone()
     }
 
     /// What the leader has last done for the latest request.
-    pub(crate) fn progress(&self, goal: &KeyGoal) -> Option<GoalProgress> {
+    pub fn progress(&self, goal: &KeyGoal) -> Option<GoalProgress> {
         self.progress.lock().clone().filter(|progress| progress.request == goal.origin.operation)
     }
 
     /// Returns whether the goal is new.
-    pub(crate) async fn set_goal(&self, request: GoalRequest) -> Result<bool, ErrorResponse> {
+    pub async fn set_goal(&self, request: GoalRequest) -> Result<bool, KeyChangeError> {
         let _changing = self.changing.lock().await;
         let view = self.cluster_view().await?;
         let last = self.goal();
@@ -54,7 +73,7 @@ impl KeyDriver {
         let (goal, erasure) = self.plan_goal(&view, request).await?;
         // Without its goal, the record has no effect.
         if let Some(erasure) = erasure {
-            save_upkeep(&self.node, UpkeepChange::Erasure(Box::new(erasure))).await?;
+            self.save(UpkeepChange::Erasure(Box::new(erasure))).await?;
         }
         let (actor, reason) = (goal.origin.actor.clone(), goal.origin.reason.clone());
         self.save_goal(goal).await?;
@@ -66,7 +85,7 @@ impl KeyDriver {
     }
 
     /// The preview of [`Self::set_goal`].
-    pub(crate) async fn check_goal(&self, request: GoalRequest) -> Result<(), ErrorResponse> {
+    pub async fn check_goal(&self, request: GoalRequest) -> Result<(), KeyChangeError> {
         self.plan_goal(&self.cluster_view().await?, request).await.map(drop)
     }
 
@@ -74,27 +93,13 @@ impl KeyDriver {
         &self,
         view: &ClusterView,
         GoalRequest { origin, wish, rate }: GoalRequest,
-    ) -> Result<(KeyGoal, Option<Erasure>), ErrorResponse> {
-        let unfinished = self.goal().filter(|goal| !goal.phase.is_over());
+    ) -> Result<(KeyGoal, Option<Erasure>), KeyChangeError> {
         let mut erasure = None;
-        let mut goal = KeyGoal {
-            origin,
-            // An earlier start would adopt the erasures of a cancelled goal.
-            begun: unfinished.as_ref().map_or(view.applied, |goal| goal.begun),
-            requested: view.applied,
-            rate: rate.or(unfinished.as_ref().and_then(|goal| goal.rate)),
-            phase: GoalPhase::Running,
-            encrypts: unfinished.as_ref().is_some_and(|goal| goal.encrypts),
-            replaces_deks_until: unfinished.as_ref().and_then(|goal| goal.replaces_deks_until),
-            kek: unfinished.as_ref().and_then(|goal| goal.kek),
-        };
+        let mut goal = join(self.goal().as_ref(), view.applied, origin, rate);
         match wish {
             Wish::Encrypt => goal.encrypts = true,
             Wish::ReplaceDeks if view.control.stage.bootstrap().is_none() => {
-                return Err(ErrorResponse::precondition(
-                    ErrorReason::NotBootstrapped,
-                    "the cluster has no keys",
-                ));
+                return Err(KeyChangeError::NoKeys);
             }
             Wish::ReplaceDeks => goal.replaces_deks_until = goal.replaces_deks_until.or(Some(view.applied)),
             Wish::ReplaceKek { is_leaked } => goal.kek = Some(self.kek_goal(goal.kek, is_leaked).await?),
@@ -103,7 +108,7 @@ impl KeyDriver {
         Ok((goal, erasure))
     }
 
-    async fn kek_goal(&self, earlier: Option<KekGoal>, is_leaked: bool) -> Result<KekGoal, ErrorResponse> {
+    async fn kek_goal(&self, earlier: Option<KekGoal>, is_leaked: bool) -> Result<KekGoal, KeyChangeError> {
         let (_, standing) = self.kek_standing().await?;
         let was_beside_data = self.was_kek_beside_data(&standing).await;
         Ok(KekGoal {
@@ -116,11 +121,11 @@ impl KeyDriver {
     }
 
     /// Pauses, resumes or cancels the goal. Returns whether that is a change.
-    pub(crate) async fn set_goal_phase(
+    pub async fn set_goal_phase(
         &self,
         phase: GoalPhase,
         origin: (ActorName, ReasonText),
-    ) -> Result<bool, ErrorResponse> {
+    ) -> Result<bool, KeyChangeError> {
         let _changing = self.changing.lock().await;
         self.cluster_view().await?;
         let Some(goal) = self.goal().filter(|goal| !goal.phase.is_over()) else { return Ok(false) };
@@ -137,7 +142,7 @@ impl KeyDriver {
         &self,
         phase: GoalPhase,
         origin: (ActorName, ReasonText),
-    ) -> Result<(), ErrorResponse> {
+    ) -> Result<(), KeyChangeError> {
         let begun = self.goal().map(|goal| goal.begun);
         let job = self.cluster_view().await?.control.job.clone();
         let Some(job) = job.filter(|job| !job.phase.is_over() && Some(job.begun) > begun) else {
@@ -150,16 +155,14 @@ impl KeyDriver {
             GoalPhase::Cancelled | GoalPhase::Finished => JobChange::Cancel,
         };
         match self.operations.change_job(job.id(), origin, change).await {
-            Err(elastickv_lifecycle::OperationRequestError::Propose(error)) => {
-                Err(ErrorResponse::proposal(self.node.control_group(), error))
-            }
+            Err(OperationRequestError::Propose(error)) => Err(error.into()),
             // A rejection means that the rewrite has just ended.
             _ => Ok(()),
         }
     }
 
     /// Saves a change by the driver, unless an operator has changed the goal meanwhile.
-    pub(super) async fn update_goal(&self, before: &KeyGoal, after: KeyGoal) -> Result<(), ErrorResponse> {
+    pub(super) async fn update_goal(&self, before: &KeyGoal, after: KeyGoal) -> Result<(), KeyChangeError> {
         let _changing = self.changing.lock().await;
         self.cluster_view().await?;
         if self.goal().as_ref() == Some(before) {
@@ -168,7 +171,7 @@ impl KeyDriver {
         Ok(())
     }
 
-    async fn save_goal(&self, goal: KeyGoal) -> Result<(), ErrorResponse> {
-        save_upkeep(&self.node, UpkeepChange::Goal(Box::new(goal))).await
+    async fn save_goal(&self, goal: KeyGoal) -> Result<(), KeyChangeError> {
+        self.save(UpkeepChange::Goal(Box::new(goal))).await
     }
 }
