@@ -103,7 +103,7 @@ fn subject(name: &str, change: &IssuerChange) -> Subject {
 
 fn parse_pattern(v1::TokenPattern { audience, claims }: v1::TokenPattern) -> Result<TokenPattern, UserError> {
     let pattern = TokenPattern { audience, claims: claims.into_iter().collect() };
-    pattern.check().map(|()| pattern)
+    pattern.check().map(|()| pattern).map_err(UserError::InvalidIssuer)
 }
 
 pub(super) fn issuer_message(ListedIssuer { issuer, mappings }: ListedIssuer) -> v1::Issuer {

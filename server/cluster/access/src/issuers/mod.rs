@@ -10,6 +10,7 @@ mod tokens;
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -21,6 +22,12 @@ pub use keys::IssuerKeys;
 pub use sessions::{AccessKeyError, SessionError, SessionRequest, TemporaryCredentials};
 pub use tokens::{FETCHING_KEYS, Login, UNKNOWN_ISSUER, UNMAPPED_TOKEN};
 pub(crate) use tokens::{TrustedIssuer, VerifiedTokens};
+
+const MAX_PATTERN_BYTES: usize = 1024;
+const MAX_URL_BYTES: usize = 512;
+const MAX_CA_BYTES: usize = 64 << 10;
+/// The upper limit is that of AWS.
+const SESSION_SECONDS: RangeInclusive<u32> = 1..=12 * 3600;
 
 #[derive(Clone, PartialEq, derive_more::Debug, Serialize, Deserialize)]
 #[debug("Issuer({name})")]
@@ -79,6 +86,25 @@ pub struct TokenPattern {
 }
 
 impl TokenPattern {
+    /// Many issuers let anyone choose the audience, so a pattern also needs a claim.
+    pub fn check(&self) -> Result<(), String> {
+        let has_empty_part = self.claims.iter().any(|(name, value)| name.is_empty() || value.is_empty());
+        if self.audience.is_empty() || self.claims.is_empty() || has_empty_part {
+            return Err("a mapping needs an audience, and at least one claim with a value".to_owned());
+        }
+        let has_inner_star = |value: &String| value.trim_suffix('*').contains('*');
+        if self.audience.contains('*') || self.claims.values().any(has_inner_star) {
+            return Err("only the value of a claim can contain *, and only at its end".to_owned());
+        }
+        let text = self.to_string();
+        if text.len() > MAX_PATTERN_BYTES || text.contains(char::is_control) {
+            return Err(format!(
+                "the audience and the claims must be printable, and have at most {MAX_PATTERN_BYTES} bytes"
+            ));
+        }
+        Ok(())
+    }
+
     fn accepts_audience(&self, claims: &Value) -> bool {
         has_value(claims.get("aud"), &|audience| audience == self.audience)
     }
@@ -113,3 +139,20 @@ impl fmt::Display for TokenPattern {
 
 #[cfg(test)]
 mod tests;
+
+impl IssuerSettings {
+    pub fn check(&self) -> Result<(), String> {
+        let is_plain = |byte: u8| byte.is_ascii_graphic() && !b"?#@".contains(&byte);
+        let has_host = self.url.strip_prefix("https://").is_some_and(|rest| !rest.is_empty());
+        if !has_host || self.url.len() > MAX_URL_BYTES || !self.url.bytes().all(is_plain) {
+            return Err("the URL of an issuer must begin with https://, and have no query or user".to_owned());
+        }
+        if self.ca.len() > MAX_CA_BYTES || self.ca.contains("PRIVATE KEY") {
+            return Err("the CA file must contain only certificates, and at most 64 KiB".to_owned());
+        }
+        if !SESSION_SECONDS.contains(&self.max_session_seconds) {
+            return Err("temporary credentials can last between 1 second and 12 hours".to_owned());
+        }
+        Ok(())
+    }
+}

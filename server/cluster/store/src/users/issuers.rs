@@ -1,7 +1,5 @@
 //! Changes the trusted issuers. Each is a row beside the users, so nodes load and confirm it in the same way.
 
-use std::ops::RangeInclusive;
-
 use bytes::Bytes;
 use elastickv_access::{
     Issuer, IssuerKeys, IssuerSettings, KeyRequests, Mapping, Role, Roles, SessionSecret, StoredTarget,
@@ -18,11 +16,6 @@ use crate::kv::{Expiry, KeyUpdate};
 
 const MAX_ISSUERS: usize = 16;
 const MAX_MAPPINGS: usize = 500;
-const MAX_PATTERN_BYTES: usize = 1024;
-const MAX_URL_BYTES: usize = 512;
-const MAX_CA_BYTES: usize = 64 << 10;
-/// The upper limit is that of AWS.
-const SESSION_SECONDS: RangeInclusive<u32> = 1..=12 * 3600;
 
 #[derive(Debug)]
 pub enum IssuerChange {
@@ -66,44 +59,6 @@ pub struct ListedIssuer {
 
 fn invalid(text: impl Into<String>) -> UserError {
     UserError::InvalidIssuer(text.into())
-}
-
-impl IssuerSettings {
-    fn check(&self) -> Result<(), UserError> {
-        let is_plain = |byte: u8| byte.is_ascii_graphic() && !b"?#@".contains(&byte);
-        let has_host = self.url.strip_prefix("https://").is_some_and(|rest| !rest.is_empty());
-        if !has_host || self.url.len() > MAX_URL_BYTES || !self.url.bytes().all(is_plain) {
-            return Err(invalid("the URL of an issuer must begin with https://, and have no query or user"));
-        }
-        if self.ca.len() > MAX_CA_BYTES || self.ca.contains("PRIVATE KEY") {
-            return Err(invalid("the CA file must contain only certificates, and at most 64 KiB"));
-        }
-        if !SESSION_SECONDS.contains(&self.max_session_seconds) {
-            return Err(invalid("temporary credentials can last between 1 second and 12 hours"));
-        }
-        Ok(())
-    }
-}
-
-impl TokenPattern {
-    /// Many issuers let anyone choose the audience, so a pattern also needs a claim.
-    pub fn check(&self) -> Result<(), UserError> {
-        let has_empty_part = self.claims.iter().any(|(name, value)| name.is_empty() || value.is_empty());
-        if self.audience.is_empty() || self.claims.is_empty() || has_empty_part {
-            return Err(invalid("a mapping needs an audience, and at least one claim with a value"));
-        }
-        let has_inner_star = |value: &String| value.trim_suffix('*').contains('*');
-        if self.audience.contains('*') || self.claims.values().any(has_inner_star) {
-            return Err(invalid("only the value of a claim can contain *, and only at its end"));
-        }
-        let text = self.to_string();
-        if text.len() > MAX_PATTERN_BYTES || text.contains(char::is_control) {
-            return Err(invalid(format!(
-                "the audience and the claims must be printable, and have at most {MAX_PATTERN_BYTES} bytes"
-            )));
-        }
-        Ok(())
-    }
 }
 
 fn row_key(issuer: &Issuer) -> Bytes {
@@ -193,7 +148,7 @@ impl UserRegistry {
         settings: &IssuerSettings,
     ) -> Result<(), UserError> {
         check_name(name).map_err(invalid)?;
-        settings.check()?;
+        settings.check().map_err(invalid)?;
         match table.issuers().find(|issuer| (issuer.name == name) != (issuer.settings.url == settings.url)) {
             // A subject is unique only within its issuer, so the mappings must not pass to another URL.
             Some(issuer) if issuer.name == name => Err(invalid(format!(
@@ -258,7 +213,7 @@ impl UserRegistry {
         pattern: &TokenPattern,
         target: &MappingTarget,
     ) -> Result<(), UserError> {
-        pattern.check()?;
+        pattern.check().map_err(invalid)?;
         let target = match target {
             MappingTarget::User(name) => {
                 StoredTarget::User(table.get(name).ok_or_else(|| self.unknown_user(table, name))?.id)

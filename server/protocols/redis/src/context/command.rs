@@ -1,8 +1,7 @@
 //! The description of a command: its name, its keys, how it is scheduled, and its handler on the leader.
 
 use bytes::Bytes;
-use elastickv_access::{Action, Permissions, Resource, ResourceKind, Role};
-use elastickv_store::StoreError;
+use elastickv_access::{AccessRefusal, Action, Permissions, Resource, ResourceKind, Role};
 
 use super::DataHandler;
 use crate::grants::{check_flush, check_scripts};
@@ -209,7 +208,7 @@ impl Command {
     }
 
     /// Checks the commands that affect all clients of a database, or of the cluster.
-    pub fn check_grants(&self, permissions: &Permissions, database: u8) -> Result<(), StoreError> {
+    pub fn check_grants(&self, permissions: &Permissions, database: u8) -> Result<(), AccessRefusal> {
         let functions = Resource::all(ResourceKind::Functions);
         match self.name {
             "flushall" => check_flush(permissions, None),
