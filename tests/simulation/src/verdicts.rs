@@ -1,7 +1,8 @@
 //! Compares the verdict of the health judgement with what clients get, while several nodes have faults at once.
 //!
-//! In half of the rounds, no client is active before the verdict, so it rests on the probes of the leaders alone. A
-//! verdict that changes while the clients try is not compared, because it may have been true each time.
+//! In half of the rounds, no client is active before the verdict, so it rests on the probes of the leaders alone.
+//! If a verdict says that a request works, then the request must work. If it says that a request fails, then a success
+//! is accepted only if the verdict has changed meanwhile, because the group may have recovered.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +14,6 @@ use elastickv_health::{Availability, Health, Service};
 use elastickv_proto::v1::{DescribeResponse, KeyRange, ListRangesRequest, ScanRequest};
 use elastickv_tests::client::{CallError, CallResult, Consistency, NodeClient};
 use futures_util::future::join_all;
-use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, RngExt, SeedableRng};
@@ -132,57 +132,64 @@ async fn compare(
     let has_one_slow_disk = ailments == [Ailment::SlowDisk];
     let answers = describe(cluster).await;
     let health = Health::judge(&Vec::from_iter(&answers));
-    let later = Mutex::new(Vec::new());
-    let judge_again = || async {
-        let health = judge(cluster).await;
-        later.lock().push(health);
-    };
+    let mut later = Vec::new();
     let watch = async {
         loop {
             sleep(WATCH_INTERVAL).await;
-            judge_again().await;
+            later.push(judge(cluster).await);
         }
     };
     let experiences = tokio::select! {
-        experiences = join_all(samples.values().map(|key| experience(cluster, key, &judge_again))) => experiences,
+        experiences = join_all(samples.values().map(|key| experience(cluster, key))) => experiences,
         never = watch => never,
     };
-    let mut are_all_steady = true;
+    let mut has_recovered = false;
     for (group, experience) in samples.keys().zip(&experiences) {
         let verdict = health.group(*group);
-        // A verdict of success must not be excused by the failures that the clients then reveal.
-        let has_changed = |later: &Health| {
-            let now = later.group(*group);
-            now.leader != verdict.leader || (verdict.has_failed() && now.availability != verdict.availability)
-        };
-        if later.lock().iter().any(has_changed) {
-            report.work.add("changing verdicts", 1);
-            are_all_steady = false;
-            continue;
-        }
-        report.work.add(&format!("verdicts {:?}", verdict.availability), 1);
-        ensure!(
-            is_true(verdict.availability, experience),
-            "a false verdict: group {group} is {verdict:?}, but clients get {experience:?}"
-        );
+        let false_verdict =
+            || format!("a false verdict: group {group} is {verdict:?}, but clients get {experience:?}");
+        ensure!(works_as_promised(verdict.availability, experience), false_verdict());
         ensure!(
             !has_one_slow_disk || verdict.voters.len() < 3 || experience.write_time < Some(FAST_WRITE),
             "one slow disk delays all writes of group {group}: {verdict:?}, {experience:?}"
         );
+        let has_changed = |later: &Health| {
+            let now = later.group(*group);
+            now.leader != verdict.leader || (verdict.has_failed() && now.availability != verdict.availability)
+        };
+        if fails_as_reported(verdict.availability, experience) {
+            report.work.add(&format!("verdicts {:?}", verdict.availability), 1);
+        } else {
+            ensure!(later.iter().any(has_changed), false_verdict());
+            report.work.add("recoveries after a verdict", 1);
+            has_recovered = true;
+        }
     }
-    if are_all_steady { check_readiness(&answers, &health, &experiences) } else { Ok(()) }
+    if has_recovered { Ok(()) } else { check_readiness(&answers, &health, &experiences) }
 }
 
-fn is_true(verdict: Availability, experience: &Experience) -> bool {
+fn works_as_promised(verdict: Availability, experience: &Experience) -> bool {
     let reads = match verdict.reads() {
         Service::Works | Service::Slow => experience.can_read && experience.can_scan,
         Service::Partial => experience.can_read,
-        Service::Fails => !experience.can_read && !experience.can_scan,
-        Service::Unknown => false,
+        Service::Fails | Service::Unknown => true,
     };
     let writes = match verdict.writes() {
         Service::Works => experience.write_time.is_some_and(|time| time < FAST_WRITE),
         Service::Slow => experience.write_time.is_some(),
+        Service::Partial | Service::Fails | Service::Unknown => true,
+    };
+    reads && writes
+}
+
+fn fails_as_reported(verdict: Availability, experience: &Experience) -> bool {
+    let reads = match verdict.reads() {
+        Service::Works | Service::Slow | Service::Partial => true,
+        Service::Fails => !experience.can_read && !experience.can_scan,
+        Service::Unknown => false,
+    };
+    let writes = match verdict.writes() {
+        Service::Works | Service::Slow => true,
         Service::Fails => experience.write_time.is_none(),
         Service::Partial | Service::Unknown => false,
     };
@@ -205,19 +212,8 @@ fn check_readiness(answers: &[DescribeResponse], health: &Health, experiences: &
     Ok(())
 }
 
-/// Reads come first, so that they meet the state of the verdict, and not that of a waiting write. A leader can lose
-/// its quorum for less than [`WATCH_INTERVAL`], so each failure is followed by `judge_again`.
-async fn experience<F: Future<Output = ()>>(
-    cluster: &Cluster,
-    key: &Bytes,
-    judge_again: &impl Fn() -> F,
-) -> Experience {
-    let observe = |time: Option<Duration>| async move {
-        if time.is_none() {
-            judge_again().await;
-        }
-        time
-    };
+/// Reads come first, so that they meet the state of the verdict, and not that of a waiting write.
+async fn experience(cluster: &Cluster, key: &Bytes) -> Experience {
     let read = |client: NodeClient| async move {
         client.get(key.clone(), Consistency::Linearizable).await.map(drop)
     };
@@ -225,11 +221,11 @@ async fn experience<F: Future<Output = ()>>(
         let range = Some(KeyRange { start: key.clone(), end: [key, b"0".as_slice()].concat().into() });
         client.scan(ScanRequest { range, ..ScanRequest::default() }).await.map(drop)
     };
-    let can_read = observe(fastest(cluster, read).await).await.is_some();
-    let can_scan = observe(fastest(cluster, scan).await).await.is_some();
+    let can_read = fastest(cluster, read).await.is_some();
+    let can_scan = fastest(cluster, scan).await.is_some();
     // The first write may share a sync that is about to end. The second one needs a whole sync.
-    let first = observe(fastest(cluster, |client| write(client, key.clone())).await).await;
-    let second = observe(fastest(cluster, |client| write(client, key.clone())).await).await;
+    let first = fastest(cluster, |client| write(client, key.clone())).await;
+    let second = fastest(cluster, |client| write(client, key.clone())).await;
     Experience { can_read, can_scan, write_time: first.and(second) }
 }
 
