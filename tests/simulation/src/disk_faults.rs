@@ -298,7 +298,7 @@ fn zero_ends_of_logs(node: &Node) {
     }
 }
 
-fn is_segment(path: &Path) -> bool {
+pub fn is_segment(path: &Path) -> bool {
     kind_of(path) == "log"
 }
 

@@ -35,6 +35,7 @@ mod round_trips;
 mod scenario;
 mod target;
 mod verdicts;
+mod zeroed_end;
 
 use std::process::ExitCode;
 
@@ -57,6 +58,8 @@ enum Command {
     RoundTrips(round_trips::RoundTripOptions),
     /// Read two hot Redis keys of different groups, over a slow link.
     ReadOrder(RunOptions),
+    /// Zero the end of a log, while the only other node with its entries is down.
+    ZeroedEnd(RunOptions),
     /// Measure what the restore of a small table reads from a backup.
     RestoreCost { increments: u64 },
 }
@@ -133,6 +136,10 @@ fn main() -> Result<ExitCode> {
                 result.as_ref().map_or_else(|error| format!("{error:#}"), |()| "in order".to_owned())
             );
             result.is_ok()
+        }
+        Command::ZeroedEnd(run) => {
+            let result = process::simulate(0, None, || zeroed_end::run(&run));
+            result.inspect_err(|error| println!("{error:#}")).is_ok()
         }
         Command::RoundTrips(options) => {
             let result =

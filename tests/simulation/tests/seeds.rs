@@ -335,13 +335,30 @@ fn the_cluster_heals_from_disk_faults() -> Result<()> {
 }
 
 #[test]
+#[ignore = "release: slow"]
+fn a_zeroed_end_of_a_log_loses_no_write() -> Result<()> {
+    let output = simulate(&["zeroed-end"])?;
+    ensure!(output.has_passed && output.text.contains("two nodes wait for the third"));
+    Ok(())
+}
+
+#[test]
+#[ignore = "release: slow control"]
+fn controls_a_zeroed_end_of_a_log_loses_a_write_and_the_last_copy_reports_it() -> Result<()> {
+    for rule in ["synced-end", "lost-entries"] {
+        let text = simulate(&["zeroed-end", "--without", rule])?.text;
+        ensure!(text.contains("two nodes serve the old value"), "{rule}: no write is lost");
+        ensure!(text.contains("has stopped") && text.contains("the leader lacks entry"), "{rule}: no error");
+    }
+    Ok(())
+}
+
+#[test]
 #[ignore = "release: slow control"]
 fn controls_with_bugs_in_compaction_manifest_and_log_repair_disk_faults_lose_data() -> Result<()> {
     [
         ("compaction-order", &["has stopped", "lost write", "differ"][..]),
         ("manifest-sync", &["a crash has damaged", "has stopped"]),
-        ("lost-entries", &["lost write", "has stopped"]),
-        ("synced-end", &["lost write", "the leader lacks entry", "acknowledged entries are missing"]),
         ("log-repair", &["has stopped"]),
         ("ballast", &["a start without space"]),
     ]

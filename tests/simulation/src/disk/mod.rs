@@ -198,6 +198,18 @@ impl Disk {
         pages.rfind(|page| **page != [0; PAGE_BYTES]).map(|page| page.fill(0)).is_some()
     }
 
+    /// The length of a file without the zeroes at its end.
+    pub fn used_len(&self, path: &Path) -> usize {
+        let Some(content) = self.state().names.get(path).cloned() else { return 0 };
+        content.lock().bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
+    }
+
+    pub fn zero_from(&self, path: &Path, offset: usize) {
+        if let Some(content) = self.state().names.get(path) {
+            content.lock().bytes.get_mut(offset..).unwrap_or_default().fill(0);
+        }
+    }
+
     /// The disk after a crash. It has everything that was synced, and a random share of the other changes.
     pub fn after_crash(&self, random: &mut StdRng) -> Self {
         let state = self.state();
