@@ -13,6 +13,7 @@ use elastickv_engine::{Batch, Direction, Engine, KeyRange, LsmEngine, LsmOptions
 use elastickv_fsm::StateRecordKey;
 use elastickv_keyring::KeyHints;
 use elastickv_mvcc::RowKey;
+use elastickv_proto::v1;
 use elastickv_sys::files::SystemFiles;
 use elastickv_tests::client::{Consistency, request_id};
 use elastickv_tests::cluster::{Cluster, ClusterConfig, Node, kek};
@@ -117,8 +118,12 @@ impl Scene {
     }
 
     fn attack(&self, attack: Attack, kind: FileKind) -> Result<()> {
+        self.attack_below("", attack, kind)
+    }
+
+    fn attack_below(&self, parent: &str, attack: Attack, kind: FileKind) -> Result<()> {
         let dir = &self.victim().data_dir;
-        for target in files_of_kind(dir, kind)? {
+        for target in files_of_kind(dir, kind)?.into_iter().filter(|path| path.starts_with(parent)) {
             let is_in_same_group = |path: &PathBuf| path.iter().take(2).eq(target.iter().take(2));
             let source = |copy: &str, in_same_group: bool| {
                 let mut candidates = files_of_kind(&self.copy_of(copy), kind)?;
@@ -145,8 +150,12 @@ impl Scene {
     /// Returns `None` if the victim has stopped. Otherwise it leads the control group, and the result is whether both
     /// its replicas have the newest values.
     async fn start_victim(&self) -> Result<Option<bool>> {
+        self.cluster.start(self.victim().index)?;
+        self.read_from_victim().await
+    }
+
+    async fn read_from_victim(&self) -> Result<Option<bool>> {
         let (victim, mark) = (self.victim(), request_id());
-        self.cluster.start(victim.index)?;
         let get = async |key: &'static str, consistency| victim.client().get(key.into(), consistency).await;
         wait::until("the victim to serve or to stop", TIMEOUT, || async {
             if !victim.is_running() {
@@ -169,7 +178,7 @@ impl Scene {
         .await
     }
 
-    /// A node does not repair intact files in the wrong place. The balancer replaces such a replica, but is paused here.
+    /// A node does not repair intact files in the wrong place.
     async fn refuses_data_group(&self) -> Result<bool> {
         wait::until("the victim to open its replica or to refuse it", TIMEOUT, || async {
             let log = log_since_start(&self.victim().process);
@@ -180,13 +189,36 @@ impl Scene {
         .await
     }
 
-    async fn put_back_data_group(&self, kind: FileKind) -> Result<()> {
-        stop(&self.cluster, self.victim().index).await?;
-        let honest = self.copy_of("honest");
-        for file in files_of_kind(&honest, kind)?.iter().filter(|file| file.starts_with("groups/2")) {
-            fs::copy(honest.join(file), self.victim().data_dir.join(file))?;
-        }
-        Ok(())
+    /// Even a paused balancer replaces a refused replica after `--dead-after`. The forged files stay until then.
+    async fn wait_for_new_replica(&self) -> Result<()> {
+        let victim = self.victim();
+        let ranges = self.cluster.ranges();
+        let dead_after = |ms| v1::ConfigurePlacementRequest { dead_after_ms: Some(ms), ..Default::default() };
+        ranges.configure(dead_after(self.cluster.election_timeout().as_millis().try_into()?)).await?;
+        wait::until("the victim to vote in both groups", TIMEOUT, || async {
+            let description = victim.client().describe().await?;
+            let is_voter = |member: &v1::Member| member.name == victim.name && member.voter;
+            let groups = description.groups.iter().filter(|group| group.members.iter().any(is_voter));
+            ensure!(
+                groups.count() == GROUPS.len(),
+                "{} replicas have failed",
+                description.failed_replicas.len()
+            );
+            Ok(())
+        })
+        .await?;
+        ranges.configure(dead_after(600_000)).await?;
+        self.cluster.check_group_digests().await.map(drop)
+    }
+
+    /// Follows the advice of the refused start.
+    fn move_control_log_away(&self) -> Result<()> {
+        let log = log_since_start(&self.victim().process);
+        ensure!(
+            log.contains("LogUnusable") && log.contains("move the group's directory `log` away"),
+            "{log}"
+        );
+        Ok(fs::remove_dir_all(self.victim().data_dir.join("groups/1/log"))?)
     }
 
     /// Replaces both stores with unencrypted ones that lack the newest values, and removes each sign that the files
@@ -258,23 +290,51 @@ async fn no_forged_file_reaches_a_client() -> Result<()> {
     let kinds = FileKind::ALL.into_iter().filter(|kind| !kind.is_temporary());
     for (kind, chosen) in kinds.zip(ATTACKS.into_iter().cycle()) {
         for attack in ATTACKS.into_iter().filter(|attack| scale::pick(*attack == chosen, true)) {
+            println!("{kind:?}, {attack:?}");
             scene.prepare().await?;
             scene.attack(attack, kind)?;
             let mut outcome = scene.start_victim().await.with_context(|| format!("{kind:?}, {attack:?}"))?;
             if outcome.is_none() {
                 println!("{kind:?}, {attack:?}: refuses to start");
-                copy(&scene.copy_of("honest"), &scene.victim().data_dir)?;
+                if kind == FileKind::Segment {
+                    scene.move_control_log_away()?;
+                } else {
+                    copy(&scene.copy_of("honest"), &scene.victim().data_dir)?;
+                }
                 outcome = scene.start_victim().await?;
-            } else if outcome == Some(true) && scene.refuses_data_group().await? {
+            }
+            if outcome == Some(true) && scene.refuses_data_group().await? {
                 println!("{kind:?}, {attack:?}: refuses its replica, and forwards");
-                scene.put_back_data_group(kind).await?;
-                outcome = scene.start_victim().await?;
-            } else {
-                println!("{kind:?}, {attack:?}: serves");
+                scene.wait_for_new_replica().await?;
+                outcome = scene.read_from_victim().await?;
             }
             ensure!(outcome == Some(true), "{kind:?}, {attack:?}: {}", scene.victim().process.log_tail());
         }
     }
+    scene.cluster.abandon();
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: slow"]
+async fn the_cluster_recovers_from_misplaced_segments() -> Result<()> {
+    let _slot = test_slots::acquire().await?;
+    let mut scene = Scene::start(ClusterConfig::for_ranges("misplaced-segments")).await?;
+    // The balancer replaces the replica of a data group.
+    scene.prepare().await?;
+    scene.attack_below("groups/2", Attack::FromOtherGroup, FileKind::Segment)?;
+    ensure!(scene.start_victim().await? == Some(true), "{}", scene.victim().process.log_tail());
+    ensure!(scene.refuses_data_group().await?, "{}", scene.victim().process.log_tail());
+    scene.wait_for_new_replica().await?;
+    ensure!(scene.read_from_victim().await? == Some(true), "{}", scene.victim().process.log_tail());
+
+    // Without its control group, the node does not start.
+    scene.prepare().await?;
+    scene.attack_below("groups/1", Attack::FromOtherGroup, FileKind::Segment)?;
+    ensure!(scene.start_victim().await?.is_none(), "{}", scene.victim().process.log_tail());
+    scene.move_control_log_away()?;
+    ensure!(scene.start_victim().await? == Some(true), "{}", scene.victim().process.log_tail());
+    scene.cluster.check_group_digests().await?;
     scene.cluster.abandon();
     Ok(())
 }
