@@ -211,9 +211,9 @@ async fn a_command_does_not_release_a_kek_to_which_another_command_has_returned(
     trial.set_keks(&NODES, BUNDLED, &new)?;
     replace(&trial)?;
     let output = first.wait_with_output()?;
-    ensure!(
-        !output.status.success() && !String::from_utf8_lossy(&output.stdout).contains("destroyed"),
-        "{output:?}"
-    );
+    let error = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.code() == Some(3) && error.contains("EK-1513"), "{output:?}");
+    ensure!(error.contains("has changed again") && error.contains("keep both KEKs"), "{error}");
+    ensure!(!String::from_utf8_lossy(&output.stdout).contains("destroyed"), "{output:?}");
     Ok(())
 }
