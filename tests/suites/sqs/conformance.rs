@@ -18,13 +18,7 @@ async fn we_pass_the_tests_that_moto_passes() -> Result<()> {
     let moto = Moto::install(python::environment()?)?;
     let _slot = test_slots::acquire().await?;
     let (reference, other_services) = tokio::try_join!(moto.start_server(), moto.start_server())?;
-    // The suite uses invented keys and accounts, as against `elastickv dev`.
-    let cluster = config("sqs-conformance")
-        .setting("testing-without", "effective-settings")
-        .nodes(1)
-        .encrypted()
-        .start()
-        .await?;
+    let cluster = config("sqs-conformance").nodes(1).encrypted().start().await?;
     cluster.encrypt().await?;
     cluster.divide_at(&[0, 0x80].map(|byte| Bytes::from([SQS_SHARDS, &[byte]].concat()))).await?;
     let run = async |server, others| runner::run(moto.tests(server, others).env("SERVICE", "sqs")).await;

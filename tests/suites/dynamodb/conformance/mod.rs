@@ -94,13 +94,9 @@ async fn each_failure_in_the_parity_suite_is_explained() -> Result<()> {
 
 /// Calls `run` with the address of a new, encrypted server.
 async fn with_server<T>(run: impl AsyncFnOnce(SocketAddr) -> Result<T>) -> Result<T> {
-    // The suites use invented keys and accounts, as against `elastickv dev`.
-    let cluster = patient_config("conformance")
-        .setting("testing-without", "effective-settings")
-        .nodes(1)
-        .encrypted()
-        .start()
-        .await?;
+    // Point-in-time recovery for 35 days needs this retention.
+    let cluster =
+        patient_config("conformance").setting("gc-retention", "934h").nodes(1).encrypted().start().await?;
     cluster.encrypt().await?;
     cluster.divide_adapters().await?;
     let results = run(cluster.nodes()[0].dynamodb_address).await?;
