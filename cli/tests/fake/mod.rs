@@ -83,11 +83,16 @@ impl FakeNode {
         let address = listener.local_addr().unwrap().to_string();
         let state = Arc::new(Mutex::new(state));
         let service = FakeService { address: address.clone(), state, watched: Arc::default() };
-        let server = tonic::transport::Server::builder()
-            .add_service(BackupServer::new(service.clone()))
+        let services = tonic::service::Routes::new(BackupServer::new(service.clone()))
             .add_service(ClusterServer::new(service.clone()))
             .add_service(EncryptionServer::new(service.clone()))
-            .add_service(EncryptionAdminServer::new(service.clone()))
+            .add_service(EncryptionAdminServer::new(service.clone()));
+        // Each preview passes, with an empty message.
+        let passed = async || ([("content-type", "application/grpc"), ("grpc-status", "0")], [0_u8; 5]);
+        let previews = format!("{}/{{*rpc}}", elastickv_proto::PREVIEW_PREFIX);
+        let services = services.into_axum_router().route(&previews, axum::routing::post(passed));
+        let server = tonic::transport::Server::builder()
+            .add_routes(services.into())
             .serve_with_incoming(TcpListenerStream::new(listener));
         runtime.spawn(server);
         Self { address, service, config_home: tempfile::tempdir().unwrap(), _runtime: runtime }

@@ -137,6 +137,6 @@ mod tests {
             quotas: [("kv:*".into(), 9)].into(),
             journal: None,
         };
-        assert_format(&rules, b"\x92\xc3\x81\xa4kv:*\x09");
+        assert_format(&rules, b"\x93\xc3\x81\xa4kv:*\x09\xc0");
     }
 }

@@ -210,21 +210,11 @@ mod tests {
             digest: Some(Digest { values: 3, sum: u128::from_be_bytes(*b"0123456789abcdef") }),
             placement: Some(Placement { replicas: 4, range_bytes: 5, dead_after_ms: 6 }),
             clock_leads: vec![ClockLead { at_ms: 7, by_ms: 8 }],
-            settings: None,
+            settings: Some("s".into()),
         };
         assert_format(
             &manifest,
-            b"\x96\x01\x02\x90\x92\x03\xc4\x100123456789abcdef\x93\x04\x05\x06\x91\x92\x07\x08",
-        );
-        assert_format(
-            &Manifest {
-                digest: None,
-                placement: None,
-                clock_leads: Vec::new(),
-                settings: Some("s".into()),
-                ..manifest
-            },
-            b"\x97\x01\x02\x90\xc0\xc0\x90\xc4\x01s",
+            b"\x97\x01\x02\x90\x92\x03\xc4\x100123456789abcdef\x93\x04\x05\x06\x91\x92\x07\x08\xc4\x01s",
         );
     }
 

@@ -32,7 +32,9 @@ fn new_goal() -> KeyGoal {
 
 /// A cluster with both envelopes and two DEKs, but without a rewrite.
 async fn encrypted() -> ControlState {
-    ControlState::clone(&Sim::after(OperationKind::EnableRaft, 3).await.control())
+    let sim = Sim::after(OperationKind::EnableStorage, 3).await;
+    sim.done(OperationKind::EnableRaft, 2).await;
+    ControlState::clone(&sim.control())
 }
 
 /// Puts DEKs from this index in the place of all others.

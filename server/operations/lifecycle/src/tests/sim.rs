@@ -474,6 +474,12 @@ fn capabilities(node: &SimNode, probe: KekProbeResult, now_ms: u64) -> MemberCap
         encryptions: if row.state == KeyState::Active { node.encryptions } else { 0 },
         encrypting_key: row.state == KeyState::Active,
     });
+    let current = control.keys.active(Purpose::Storage).filter(|_| control.encrypts_files());
+    let files = current.map(|current| elastickv_consensus::FileCounts {
+        current,
+        plaintext: 0,
+        keys: BTreeMap::new(),
+    });
     MemberCapabilities {
         name: node.member.name.clone(),
         store: node.member.store_id,
@@ -496,9 +502,14 @@ fn capabilities(node: &SimNode, probe: KekProbeResult, now_ms: u64) -> MemberCap
             snapshot: node.snapshot,
             counted: node.counted.clone(),
             last_encrypted: node.state.raft.last_encrypted.clone(),
+            files: files.clone(),
             ..facts::replica(1)
         },
-        data: node.data.clone(),
+        data: node
+            .data
+            .iter()
+            .map(|replica| ReplicaReport { files: files.clone(), ..replica.clone() })
+            .collect(),
         ..facts::sample()
     }
 }

@@ -446,9 +446,9 @@ mod tests {
         };
         record::assert_format(
             &bucket,
-            b"\x9b\xc4\x08BUCKETID\xa6photos\x01\x02\x03\xc2\xa2eu\xa7Enabled\xc3\x93\xa4text\
+            b"\x9c\xc4\x08BUCKETID\xa6photos\x01\x02\x03\xc2\xa2eu\xa7Enabled\xc3\x93\xa4text\
               \x91\x93\x91\xacs3:GetObject\x91\xa1*\xc0\xc2\x81\xa4Tags\x93\xa1A\xa0\x91\x93\xa1B\xa4text\
-              \x90",
+              \x90\xc0",
         );
     }
 

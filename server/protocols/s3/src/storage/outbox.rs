@@ -230,10 +230,13 @@ mod tests {
     fn the_records_of_events_keep_their_format() {
         let backlogs = [("q".to_owned(), Backlog { events: 2, start: 3 })].into();
         assert_format(&Outbox { last_sequence: 1, backlogs }, b"\x92\x01\x81\xa1q\x92\x02\x03");
-        assert_format(&StoredEvent { sequence: 1, message: "{}".into(), author: None }, b"\x92\x01\xa2{}");
+        assert_format(
+            &StoredEvent { sequence: 1, message: "{}".into(), author: None },
+            b"\x93\x01\xa2{}\xc0",
+        );
         assert_format(
             &Notifications { bucket: "b".into(), region: "r".into(), rules: Vec::new(), author: None },
-            b"\x93\xa1b\xa1r\x90",
+            b"\x94\xa1b\xa1r\x90\xc0",
         );
     }
 }

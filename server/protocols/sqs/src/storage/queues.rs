@@ -369,8 +369,8 @@ mod tests {
         let queue = queue(QueueAttributes([(attributes::DELAY.into(), "0".into())].into()));
         assert_format(
             &queue,
-            b"\x99\x92\xc4\x08QUEUE_ID\xa4jobs\x01\x02\x03\x04\x05\x81\xacDelaySeconds\xa10\x81\
-              \xa4team\xa3web\xc0",
+            b"\x9a\x92\xc4\x08QUEUE_ID\xa4jobs\x01\x02\x03\x04\x05\x81\xacDelaySeconds\xa10\x81\
+              \xa4team\xa3web\xc0\xc0",
         );
         assert_format(&Garbage { queue: queue.name.id, generation: 1 }, b"\x92\xc4\x08QUEUE_ID\x01");
     }

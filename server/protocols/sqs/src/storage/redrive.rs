@@ -287,8 +287,8 @@ mod tests {
             author: None,
         };
         let pinned: &[u8] =
-            b"\x9a\xc4\x100123456789abcdef\x92\xc4\x08QUEUE_ID\xa4jobs\xa2to\x01\xaaEverything\x02\xa6Failed\
-              \xa3why\x03\x04";
+            b"\x9b\xc4\x100123456789abcdef\x92\xc4\x08QUEUE_ID\xa4jobs\xa2to\x01\xaaEverything\x02\xa6Failed\
+              \xa3why\x03\x04\xc0";
         assert_format(&task, pinned);
         assert_format(&MoveHistory { tasks: vec![task] }, &[b"\x91\x91", pinned].concat());
     }

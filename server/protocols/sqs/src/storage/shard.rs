@@ -493,7 +493,7 @@ mod tests {
             original: None,
             redrive_author: None,
         };
-        assert_format(&settings, b"\x9c\x01\x02\xc3\x03\x04\x05\x06\x07\xc2\xc3\x92\xa4dead\x08\xc0");
+        assert_format(&settings, b"\x9d\x01\x02\xc3\x03\x04\x05\x06\x07\xc2\xc3\x92\xa4dead\x08\xc0\xc0");
     }
 
     #[test]
