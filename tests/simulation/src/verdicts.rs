@@ -247,5 +247,9 @@ where
 {
     let began = Instant::now();
     let calls = cluster.clients().into_iter().map(|client| Box::pin(call(client.with_deadline(CALL_TIME))));
-    futures_util::future::select_ok(calls).await.ok().map(|_| began.elapsed())
+    let first = futures_util::future::select_ok(calls).await;
+    first
+        .inspect_err(|error| tracing::info!("the call has failed on all nodes: {error}"))
+        .ok()
+        .map(|_| began.elapsed())
 }

@@ -62,11 +62,12 @@ async fn a_backup_of_an_earlier_build_is_refused_and_untouched() -> Result<()> {
     let mut trial = unpack()?;
     let dir = trial.operator.home().join("backups");
     let before = contents(&dir)?;
+    let kek = trial.operator.home().join("kek").display().to_string();
     trial.start_nodes().await?;
     for target in ["backups".to_owned(), format!("file://{}", dir.display())] {
         for line in [
-            format!("backup verify {target} --kek file:kek"),
-            format!("backup drill {target} --kek file:kek"),
+            format!("backup verify {target} --kek file:{kek}"),
+            format!("backup drill {target} --kek file:{kek}"),
             format!("backup restore {target} {YES}"),
             format!("backup create {target}"),
         ] {
