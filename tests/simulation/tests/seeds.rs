@@ -346,7 +346,8 @@ fn a_zeroed_end_of_a_log_loses_no_write() -> Result<()> {
 #[ignore = "release: slow control"]
 fn controls_a_zeroed_end_of_a_log_loses_a_write_and_the_last_copy_reports_it() -> Result<()> {
     for rule in ["synced-end", "lost-entries"] {
-        let text = simulate(&["zeroed-end", "--without", rule])?.text;
+        // In a simulation, the comparison panics at the first difference, before the leader's entries arrive.
+        let text = simulate(&["zeroed-end", &format!("--without={rule},replica-comparison")])?.text;
         ensure!(text.contains("two nodes serve the old value"), "{rule}: no write is lost");
         ensure!(text.contains("has stopped") && text.contains("the leader lacks entry"), "{rule}: no error");
     }
