@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use elastickv_proto::v1::sharing_server::SharingServer;
 use elastickv_redis::ClientOrigin;
 use elastickv_sys::task::{self, JoinHandle};
 use tokio::io::DuplexStream;
@@ -15,6 +16,7 @@ use crate::listener::Authorizer;
 use crate::logging::Logs;
 pub use crate::net::Channel;
 use crate::ports::{AwsServer, RedisServer};
+use crate::protocols::DataService;
 pub use crate::rpc::Gateway;
 use crate::{rpc, serve};
 
@@ -46,8 +48,16 @@ pub fn start(
     let running = task::spawn(async move {
         let started_ms = environment.clock.unix_ms();
         let node = boot::assemble(environment, startup).await?;
+        node.quotas.clone().start();
         let redis = RedisServer::start(&node, [None, None], MAX_CLIENTS).service;
         let aws = AwsServer::start(&node);
+        let sharing = SharingServer::new(DataService {
+            node: node.clone(),
+            redis: redis.clone(),
+            dynamodb: aws.dynamodb.clone(),
+            sqs: aws.sqs.clone(),
+            s3: aws.s3.clone(),
+        });
         task::spawn(async move {
             let address = SocketAddr::from(([127, 0, 0, 1], 0));
             while let Some(connection) = connections.recv().await {
@@ -72,8 +82,8 @@ pub fn start(
             }
         });
         let (_stop, stopped) = watch::channel(false);
-        its_gateway
-            .open(&node, rpc::start_services(&node, None, Logs::unchangeable(&config), started_ms, stopped)?);
+        let services = rpc::start_services(&node, None, Logs::unchangeable(&config), started_ms, stopped)?;
+        its_gateway.open(&node, services.with(sharing));
         Err(serve::run_until_failure(&node).await.into())
     });
     Ok((gateway, running))
