@@ -30,6 +30,7 @@ mod policy;
 mod process;
 mod queues;
 mod read_order;
+mod regressions;
 mod report;
 mod round_trips;
 mod scenario;
@@ -52,6 +53,8 @@ enum Command {
     Many(Campaign),
     /// Run one seed.
     Seed(SeedOptions),
+    /// Repeat the conditions of a bug that random faults rarely cause.
+    Regression(regressions::RegressionOptions),
     /// Measure commits across two groups, over links with 2 ms of delay.
     CommitLatency(RunOptions),
     /// Check how many round trips everyday requests need.
@@ -128,6 +131,11 @@ fn main() -> Result<ExitCode> {
             let report = process::simulate(seed, log.as_deref(), || scenario::run(seed, &run))?;
             println!("{}", if json { serde_json::to_string(&report)? } else { report.to_string() });
             report.problems.is_empty()
+        }
+        Command::Regression(options) => {
+            let result = process::simulate(0, options.log.as_deref(), || regressions::run(options.name));
+            println!("{}", result.as_ref().map_or_else(|error| format!("{error:#}"), String::clone));
+            result.is_ok()
         }
         Command::ReadOrder(run) => {
             let result = process::simulate(0, None, || read_order::run(&run));

@@ -77,6 +77,13 @@ impl BackupStorage for Target {
 }
 
 impl TargetState {
+    /// Changes all bytes of the objects with rows.
+    pub fn damage_rows(&mut self) {
+        for (_, object) in self.objects.iter_mut().filter(|(name, _)| name.contains("/data/")) {
+            *object = object.iter().map(|byte| byte.wrapping_add(1)).collect();
+        }
+    }
+
     /// Returns the reply, and its delay in milliseconds.
     fn receive(&mut self, request: StorageRequest, is_reliable: bool) -> (u64, Option<StorageReply>) {
         for (_, late) in Vec::from_iter(self.late.extract_if(.., |(due_ms, _)| *due_ms <= process::now_ms()))

@@ -90,6 +90,68 @@ fn a_seed_repeats_its_trace_with_and_without_logs() -> Result<()> {
     Ok(())
 }
 
+fn regression(name: &str) -> Result<()> {
+    let Output { has_passed, text } = simulate(&["regression", name])?;
+    ensure!(has_passed, "{text}");
+    Ok(())
+}
+
+#[test]
+#[ignore = "gate: slow"]
+fn a_slow_first_commit_makes_the_group_slow_at_once() -> Result<()> {
+    regression("slow-first-commit")
+}
+
+#[test]
+#[ignore = "gate: slow"]
+fn the_verdict_is_partial_while_a_restore_blocks_keys() -> Result<()> {
+    regression("blocked-keys")
+}
+
+#[test]
+#[ignore = "gate: slow"]
+fn a_restore_that_finds_damage_starts_a_verification() -> Result<()> {
+    regression("damage-in-plan")?;
+    regression("damage-in-restore")
+}
+
+#[test]
+#[ignore = "gate: slow"]
+fn a_restore_repeats_a_torn_download() -> Result<()> {
+    regression("torn-download")
+}
+
+#[test]
+#[ignore = "release: slow"]
+fn a_recreated_table_does_not_escape_the_write_budget() -> Result<()> {
+    regression("recreated-table")
+}
+
+#[test]
+#[ignore = "release: slow"]
+fn the_pages_of_a_collection_are_read_at_their_home() -> Result<()> {
+    regression("referred-pages")?;
+    regression("remote-pages")
+}
+
+#[test]
+#[ignore = "gate: slow"]
+fn full_batches_do_not_starve_a_request_that_needs_many_rows() -> Result<()> {
+    regression("full-batches")
+}
+
+#[test]
+#[ignore = "release: slow"]
+fn a_turn_on_a_long_link_lasts_until_its_commit() -> Result<()> {
+    regression("long-turns")
+}
+
+#[test]
+#[ignore = "gate: slow"]
+fn a_guest_on_the_node_of_the_host_survives_the_failure_of_the_host() -> Result<()> {
+    regression("local-guest")
+}
+
 #[test]
 fn a_parallel_commit_is_faster_over_slow_links() -> Result<()> {
     let ms =

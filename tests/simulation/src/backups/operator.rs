@@ -71,7 +71,7 @@ pub async fn follow(client: &NodeClient, request: &v1::RestoreRequest) -> CallRe
     Ok(client.backup().follow_job(follow).await?.into_inner())
 }
 
-async fn run_job(cluster: &Cluster, request: &v1::RestoreRequest) -> Result<CallResult<v1::Restored>> {
+pub async fn run_job(cluster: &Cluster, request: &v1::RestoreRequest) -> Result<CallResult<v1::Restored>> {
     let poll = |client: NodeClient| async move {
         let polled = async {
             let status = follow(&client, request).await?;
