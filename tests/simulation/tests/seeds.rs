@@ -104,6 +104,12 @@ fn a_slow_first_commit_makes_the_group_slow_at_once() -> Result<()> {
 
 #[test]
 #[ignore = "gate: slow"]
+fn a_purge_on_a_slow_disk_fails_no_write() -> Result<()> {
+    regression("slow-purge")
+}
+
+#[test]
+#[ignore = "gate: slow"]
 fn the_verdict_is_partial_while_a_restore_blocks_keys() -> Result<()> {
     regression("blocked-keys")
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use elastickv_log::{Log, LogCallback, LogEntry, LogError};
 use elastickv_types::LogIndex;
+use futures_util::FutureExt;
 use futures_util::{Stream, TryStreamExt, stream};
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use parking_lot::Mutex;
@@ -81,6 +82,8 @@ pub struct LogStore {
     pub log: Log,
     pub sync_delay: Arc<Mutex<SyncDelay>>,
     pub appended: Arc<Notify>,
+    /// The index after the last purge whose files the log has removed, or has failed to remove.
+    pub purged_end: watch::Sender<LogIndex>,
     /// Without this, damage is an error.
     pub damaged_entries: Option<Arc<DamagedEntries>>,
     durable_end: watch::Sender<LogIndex>,
@@ -89,7 +92,15 @@ pub struct LogStore {
 impl LogStore {
     pub fn new(log: Log) -> Self {
         let (durable_end, _) = watch::channel(LogIndex::after(log.last_id()));
-        Self { log, durable_end, sync_delay: Arc::default(), appended: Arc::default(), damaged_entries: None }
+        let purged_end = watch::Sender::new(log.first_index());
+        Self {
+            log,
+            durable_end,
+            purged_end,
+            sync_delay: Arc::default(),
+            appended: Arc::default(),
+            damaged_entries: None,
+        }
     }
 
     pub fn durable_end(&self) -> DurableEnd {
@@ -258,7 +269,20 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn purge(&mut self, upto: RaftLogId) -> io::Result<()> {
         let upto = convert::log_id(&upto);
         // If the disk is full, the log completes the purge later.
-        self.call(|done| self.log.purge(upto, done)).await?;
+        let purged_end = self.purged_end.clone();
+        let purged = self.call(|done| {
+            let finish = move |result| {
+                purged_end.send_replace(upto.index.next());
+                done(result);
+            };
+            self.log.purge(upto, Box::new(finish));
+        });
+        if upto.index < *self.durable_end.borrow() {
+            // The Raft library sends no heartbeat while it waits here. A crash only brings the entries back, and a
+            // failed write also fails the next append. So only an immediate refusal counts.
+            return purged.now_or_never().transpose().map(drop);
+        }
+        purged.await?;
         self.durable_end.send_if_modified(|end| {
             let behind = *end <= upto.index;
             if behind {

@@ -1,8 +1,10 @@
 //! The measurement of commits (ADR 113).
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use bytes::Bytes;
 use elastickv_proto::v1::{Availability, Role};
 use elastickv_tests::wait::{self, TIMEOUT};
 
@@ -38,4 +40,40 @@ pub async fn slow_first_commit(cluster: Arc<Cluster>) -> Result<String> {
         leader = next;
     }
     Ok(format!("first commits of {measured:?} ms"))
+}
+
+/// A purge waits for the running sync and for its own. If the leader waited too, it would miss its heartbeats.
+pub async fn slow_purge(cluster: Arc<Cluster>) -> Result<String> {
+    const PURGES: usize = 10;
+    cluster.form().await?;
+    let status = cluster.call_leader("the leader", |client| async move { client.status().await }).await?;
+    let leader = cluster.named(&status.leader_id).context("there is no leader")?;
+    // If the other disks were faster, the leader would hand over.
+    for node in &cluster.nodes {
+        node.state().disk.set_sync_time(Duration::from_millis(900));
+    }
+    let client = &cluster.client(leader.host).with_deadline(TIMEOUT);
+    let purges = async {
+        for _ in 0..PURGES {
+            client.put("purged".into(), "value".into(), Bytes::new()).await?;
+            client.snapshot(true).await?;
+        }
+        anyhow::Ok(())
+    };
+    let mut writes = 0;
+    let writer = async {
+        loop {
+            if let Err(error) = client.put("key".into(), "value".into(), Bytes::new()).await {
+                return error;
+            }
+            writes += 1;
+        }
+    };
+    tokio::select! {
+        purged = purges => purged.context("a call has failed between two purges")?,
+        error = writer => return Err(error).context("a write has failed during a purge"),
+    }
+    let after = client.status().await?;
+    ensure!(after.term == status.term, "a purge has caused an election");
+    Ok(format!("{writes} writes during {PURGES} purges"))
 }

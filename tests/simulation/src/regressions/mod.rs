@@ -28,6 +28,8 @@ pub struct RegressionOptions {
 pub enum Regression {
     /// A new leader needs more than half a second for its first commit.
     SlowFirstCommit,
+    /// The leader purges its log on a slow disk.
+    SlowPurge,
     /// A restore blocks keys, while all groups work.
     BlockedKeys,
     /// The plan of a restore finds damage in a verified backup.
@@ -53,6 +55,7 @@ pub enum Regression {
 pub fn run(regression: Regression) -> Result<String> {
     match regression {
         Regression::SlowFirstCommit => on_cluster(VOTERS, LONG_LINKS, commits::slow_first_commit),
+        Regression::SlowPurge => on_cluster(VOTERS, &[], commits::slow_purge),
         Regression::BlockedKeys => on_cluster(VOTERS, &[], restores::blocked_keys),
         Regression::DamageInPlan => on_cluster(VOTERS, &[], |cluster| restores::find_damage(cluster, true)),
         Regression::DamageInRestore => {

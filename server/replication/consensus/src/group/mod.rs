@@ -140,6 +140,7 @@ struct GroupInner {
     commits: Mutex<lag::CommitHistory>,
     commit_record: Arc<Mutex<commits::CommitRecord>>,
     sync_delay: Arc<Mutex<SyncDelay>>,
+    purged_end: watch::Receiver<LogIndex>,
     /// Notified when the log has accepted entries. They are not durable yet.
     appended: Arc<Notify>,
     /// Held during a membership change.

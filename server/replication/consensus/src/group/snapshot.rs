@@ -173,6 +173,8 @@ impl GroupHandle {
         {
             self.inner.raft.trigger().purge_log(upto).await.map_err(stopped)?;
             self.wait_metrics(|metrics| metrics.purged.as_ref().is_some_and(|id| id.index >= upto)).await?;
+            // The Raft library has not waited for the disk.
+            self.inner.purged_end.clone().wait_for(|end| end.get() > upto).await.map_err(stopped)?;
         }
         Ok(self.inner.log.first_index())
     }

@@ -315,6 +315,7 @@ impl PreparedGroup {
         let mut log_store = LogStore::new(log.clone());
         log_store.damaged_entries = Some(damaged_entries.clone());
         let sync_delay = log_store.sync_delay.clone();
+        let purged_end = log_store.purged_end.subscribe();
         let appended = log_store.appended.clone();
         let state_machine = StateMachine::new(replica.clone(), snapshots.clone(), &log_store, &config);
         let (snapshot_wanted, snapshot_failed) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
@@ -343,6 +344,7 @@ impl PreparedGroup {
                 me,
                 raft,
                 sync_delay,
+                purged_end,
                 appended,
                 commits: Mutex::default(),
                 commit_record: Arc::new(Mutex::new(super::commits::CommitRecord::new())),
