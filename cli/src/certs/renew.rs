@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use elastickv_proto::v1;
 use elastickv_sys::files::{Files, SystemFiles};
 use elastickv_sys::private_files::OthersAccess;
-use elastickv_types::{ErrorReason, PeerAddress};
+use elastickv_types::PeerAddress;
 use futures_util::future::join_all;
 
 use super::args::RenewArgs;
@@ -198,13 +198,8 @@ async fn sign_for_node(
     }
     let address = session.address_of(member).map_err(|error| error.message().to_owned())?;
     let request = v1::GetCertificateRequest {};
-    let current = match session.ask(&address, TimeLimit::Write, &request, rpc::get_certificate).await {
-        Ok(response) => response.message,
-        Err(failure) if failure.reason() == Some(ErrorReason::UnknownCall) => {
-            return Err(needs_file("its build cannot install certificates".to_owned()));
-        }
-        Err(failure) => return Err(failure.brief()),
-    };
+    let response = session.ask(&address, TimeLimit::Write, &request, rpc::get_certificate).await;
+    let current = response.map_err(|failure| failure.brief())?.message;
     let subject = renewer.subject_of(&current.certificate).filter(is_its);
     let subject =
         subject.ok_or("another CA has issued its certificate; renew it with the tool of that CA")?;

@@ -92,7 +92,6 @@ impl From<v1::DescribeResponse> for NodeDescription {
             evidence,
             failing_workers: wire.failing_workers.into_iter().map(worker).collect(),
             cluster_time_ms: Some(wire.cluster_time_ms).filter(|ms| *ms > 0),
-            certificate_ends_ms: Some(wire.certificate_ends_ms).filter(|at| *at > 0),
             rejected_files: files.iter().filter(|(_, rejected)| *rejected).map(|(file, _)| *file).collect(),
             log: wire.log.map_or_default(LogView::from),
             catalog_version: wire.catalog_version,

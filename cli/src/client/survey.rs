@@ -37,8 +37,6 @@ pub struct NodeDescription {
     /// The cluster's time when the node answered, if the node knows it.
     pub cluster_time_ms: Option<u64>,
     pub failing_workers: Vec<FailingWorker>,
-    /// When the node's certificate expires. `None` if the node has no certificate.
-    pub certificate_ends_ms: Option<u64>,
     /// Configuration files that the node could not reload. The node still uses their previous content.
     pub rejected_files: Vec<&'static str>,
     pub log: LogView,

@@ -111,8 +111,9 @@ fn examine_scrub(survey: &Survey, examination: &mut Examination) {
 
 /// Asks each member, because each has its own access file.
 async fn examine_credentials(session: &Session, survey: &Survey, examination: &mut Examination) {
-    let has_tls =
-        |member: &&SurveyedMember| member.facts().is_some_and(|node| node.certificate_ends_ms.is_some());
+    let has_tls = |member: &&SurveyedMember| {
+        member.facts().is_some_and(|node| node.evidence.certificate_expiries.is_some())
+    };
     let ask = async |address| {
         session.ask(&address, TimeLimit::Probe, &v1::ListExpiriesRequest {}, rpc::list_expiries).await
     };
@@ -232,7 +233,7 @@ async fn examine_backups(session: &Session, survey: &Survey, examination: &mut E
 fn is_production(survey: &Survey) -> bool {
     let mut nodes = survey.members.iter().filter_map(SurveyedMember::facts);
     let remote = survey.members.iter().filter(|member| !is_loopback(&member.entry.address));
-    nodes.any(|node| node.certificate_ends_ms.is_some()) || remote.count() > 1
+    nodes.any(|node| node.evidence.certificate_expiries.is_some()) || remote.count() > 1
 }
 
 fn is_loopback(address: &str) -> bool {
@@ -243,15 +244,15 @@ fn is_loopback(address: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::NodeDescription;
     use crate::client::survey::tests::{reply, three_voters};
 
     #[test]
     fn a_cluster_with_tls_or_on_several_machines_is_production() {
-        let is_production_at = |addresses: [&str; 3], certificate_ends_ms| {
-            let [leader, ..] = three_voters();
-            let mut survey =
-                Survey::of(vec![reply("a:1", NodeDescription { certificate_ends_ms, ..leader })]);
+        let is_production_at = |addresses: [&str; 3], expiry: Option<u64>| {
+            let [mut leader, ..] = three_voters();
+            leader.evidence.certificate_expiries =
+                expiry.map(|node_ms| v1::CertificateExpiries { node_ms, ..Default::default() });
+            let mut survey = Survey::of(vec![reply("a:1", leader)]);
             for (member, address) in survey.members.iter_mut().zip(addresses) {
                 member.entry.address = address.to_owned();
             }

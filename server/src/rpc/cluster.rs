@@ -184,7 +184,6 @@ pub fn describe(node: &Node) -> v1::DescribeResponse {
         disk: Some(node.disk()),
         groups: node.hosting.replicas().iter().map(|replica| group(node, replica.handle())).collect(),
         unix_ms: node.clock.unix_ms(),
-        certificate_ends_ms: node.certificate_expiry_ms(),
         log: None,
         access_file_rejected,
         certificates_rejected,

@@ -124,14 +124,7 @@ fn read_source(args: &ApplyArgs) -> Result<SourceText, CliError> {
 async fn current(session: &Session, survey: &Survey) -> Result<v1::ClusterSettings, CliError> {
     session.progress().say("reading the settings");
     let plan = CallPlan { time_limit: TimeLimit::Write, ..CallPlan::read(leader_target(survey)) };
-    match session.call(plan, &v1::GetSettingsRequest {}, rpc::get_settings).await {
-        Ok(response) => Ok(response.message),
-        Err(error) if error.code() == Code::NotElastickv => {
-            Err(CliError::new(Code::VersionUnsupported, "the build of the leader knows no settings file")
-                .hint("upgrade all members first"))
-        }
-        Err(error) => Err(error),
-    }
+    Ok(session.call(plan, &v1::GetSettingsRequest {}, rpc::get_settings).await?.message)
 }
 
 /// A rotation counts as a change. New keys of an issuer do not.

@@ -16,7 +16,7 @@ use crate::convert::index;
 use crate::error_response::ErrorResponse;
 use crate::identity::RequiredSnapshots;
 use crate::lifecycle;
-use crate::listener::{Caller, previewed};
+use crate::listener::Caller;
 use crate::rpc::wire;
 
 /// Converts the error of an invitation. A refusal is final. If the node was unreachable or is still starting, a retry
@@ -151,13 +151,8 @@ impl RaftAdminService {
     }
 
     async fn preview_addition(&self, member: Member, previous_index: u64) -> Result<Changed, ErrorResponse> {
-        match self.node.peers.check_invitation(&member, self.node.identity.cluster(), None).await {
-            Ok(_) => {}
-            Err(PeerError::Refused { reason, .. }) if reason == ErrorReason::UnknownCall.name() => {
-                return Ok(previewed(&["the KEK and the settings of the node, because its build is older"]));
-            }
-            Err(error) => return Err(invitation_error(&member, &error)),
-        }
+        let checked = self.node.peers.check_invitation(&member, self.node.identity.cluster(), None).await;
+        checked.map_err(|error| invitation_error(&member, &error))?;
         self.operations.check_admission(&member).await.map_err(|error| self.not_admitted(&member, error))?;
         self.preview_change(MembershipChange::AddLearner(member), previous_index).await
     }
