@@ -1,32 +1,18 @@
 //! Lets the protocols read their definitions outside of a request.
 
 use elastickv_store::restore::{RowMap, RowSource, SelectError, SelectResult};
-use elastickv_store::{Consistency, Direction, RangeScan, ReadAt, Requester, Row, Store, StoreError};
+use elastickv_store::{Consistency, RangeScan, ReadAt, Requester, Row, Store, StoreError};
 use elastickv_txn::ReadFailure;
 use elastickv_types::{Span, SpanSet};
 use futures_util::future::BoxFuture;
 
 pub(crate) struct CurrentRows<'a>(pub &'a Store, pub Consistency);
 
-pub(crate) fn scan_of(Span { start, end }: Span) -> RangeScan {
-    RangeScan {
-        start,
-        end,
-        at: ReadAt::Newest,
-        direction: Direction::Forward,
-        keys_only: false,
-        limit: None,
-        token: None,
-        resumes: true,
-        hold: None,
-    }
-}
-
 impl CurrentRows<'_> {
     /// Reads at most one key of each span. A span with more deleted rows than one page can skip counts as not empty.
     pub async fn has_any(&self, spans: &SpanSet) -> Result<bool, StoreError> {
         for span in spans.iter() {
-            let scan = RangeScan { keys_only: true, limit: Some(1), ..scan_of(span.clone()) };
+            let scan = RangeScan { keys_only: true, limit: Some(1), ..RangeScan::of(span.clone()) };
             let page = self.0.kv().scan(Requester::INTERNAL, &scan, self.1).await?.found;
             if !page.pairs.is_empty() || page.next.is_some() {
                 return Ok(true);
@@ -39,7 +25,7 @@ impl CurrentRows<'_> {
 impl RowSource for CurrentRows<'_> {
     fn read(&self, span: Span) -> BoxFuture<'_, SelectResult<RowMap>> {
         Box::pin(async move {
-            let mut scan = scan_of(span);
+            let mut scan = RangeScan::of(span);
             let mut rows = RowMap::new();
             loop {
                 let page = self.0.kv().scan(Requester::INTERNAL, &scan, self.1).await;

@@ -10,7 +10,7 @@ use elastickv_store::{Consistency, EntryError, RangeScan, ReadAt, Requester, Sto
 use elastickv_types::{Span, SpanSet};
 use futures_util::future::BoxFuture;
 
-use crate::current_rows::{CurrentRows, scan_of};
+use crate::current_rows::CurrentRows;
 use crate::protocols::DataService;
 use crate::row_formats::ProtocolRows;
 
@@ -85,7 +85,7 @@ impl DataService {
     }
 
     async fn has_keys(&self, span: Span) -> Result<bool, StoreError> {
-        let mut scan = RangeScan { keys_only: true, limit: Some(1), ..scan_of(span) };
+        let mut scan = RangeScan { keys_only: true, limit: Some(1), ..RangeScan::of(span) };
         loop {
             let page =
                 self.node.store.kv().scan(Requester::INTERNAL, &scan, Consistency::Linearizable).await?.found;

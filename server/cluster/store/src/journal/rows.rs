@@ -85,17 +85,7 @@ impl JournalFilter {
 
 impl JournalRows {
     async fn scan(&self, span: Span, direction: Direction, limit: usize) -> Result<ScanPage, StoreError> {
-        let scan = RangeScan {
-            start: span.start,
-            end: span.end,
-            at: ReadAt::Newest,
-            direction,
-            keys_only: false,
-            limit: Some(limit),
-            token: None,
-            resumes: true,
-            hold: None,
-        };
+        let scan = RangeScan { direction, limit: Some(limit), ..RangeScan::of(span) };
         Ok(self.0.scan(Requester::INTERNAL, &scan, Consistency::Linearizable).await?.found)
     }
 

@@ -12,12 +12,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_access::{Authenticator, ISSUER_TAG, SharingRules, USER_TAG, User, UserTable, Users};
-use elastickv_engine::Direction;
 use elastickv_sys::periodic;
 use elastickv_sys::random::SharedRandom;
 use elastickv_txn::{Consistency, RangeScan, ReadAt};
-use elastickv_types::Timestamp;
 use elastickv_types::key_spaces::{SHARING_RULES, USERS};
+use elastickv_types::{Span, Timestamp};
 use tokio::time::timeout;
 
 use crate::calls::{Call, Procedure};
@@ -151,18 +150,9 @@ impl UserRegistry {
             return Ok(earlier);
         }
         let mut table = UserTable::new(version);
-        let mut scan = RangeScan {
-            // The rules and the issuers come directly before the users.
-            start: Bytes::from_static(SHARING_RULES),
-            end: [USERS, &[USER_TAG + 1]].concat().into(),
-            at: ReadAt::Newest,
-            direction: Direction::Forward,
-            keys_only: false,
-            limit: None,
-            token: None,
-            resumes: true,
-            hold: None,
-        };
+        // The rules and the issuers come directly before the users.
+        let end = [USERS, &[USER_TAG + 1]].concat().into();
+        let mut scan = RangeScan::of(Span { start: Bytes::from_static(SHARING_RULES), end });
         // The rows may be newer than the version. The next check then loads them again.
         loop {
             let page = self.kv.scan(Requester::INTERNAL, &scan, consistency).await?.found;

@@ -11,9 +11,9 @@ use elastickv_ranges::ControlLeader;
 use elastickv_repository::{
     Contents, DataObject, ErrorKind, Moment, Placement, RecoveredKey, Result, time_text,
 };
-use elastickv_store::{Consistency, Direction, RangeScan, ReadAt, Requester};
+use elastickv_store::{Consistency, RangeScan, Requester};
 use elastickv_types::key_spaces::USERS;
-use elastickv_types::{NodeName, SpanSet, Timestamp};
+use elastickv_types::{NodeName, Span, SpanSet, Timestamp};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 
@@ -202,17 +202,8 @@ impl Backups {
 
     /// Gives a new cluster the placement settings of the backup, and a group for each share of the data.
     async fn prepare_new_cluster(&self, leader: &Arc<ControlLeader>, contents: &Contents) -> Result<()> {
-        let scan = RangeScan {
-            start: Bytes::new(),
-            end: Bytes::from_static(USERS),
-            at: ReadAt::Newest,
-            direction: Direction::Forward,
-            keys_only: true,
-            limit: Some(MAX_ROWS_OF_NEW_CLUSTER),
-            token: None,
-            resumes: true,
-            hold: None,
-        };
+        let span = Span { start: Bytes::new(), end: Bytes::from_static(USERS) };
+        let scan = RangeScan { keys_only: true, limit: Some(MAX_ROWS_OF_NEW_CLUSTER), ..RangeScan::of(span) };
         let page = self
             .store()
             .kv()

@@ -16,7 +16,7 @@ use elastickv_fsm::{KeySet, KeySpan, LockStatistics};
 use elastickv_mvcc::{
     Gaps, KeyHistory, PageLimit, ReadPins, ReadValue, RowError, ScanRequest, ScanToken, ScannedPair, expiry,
 };
-use elastickv_types::{LogIndex, Timestamp};
+use elastickv_types::{LogIndex, Span, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::clock::{HybridClock, TimestampRange};
@@ -66,6 +66,23 @@ pub struct RangeScan {
     pub resumes: bool,
     /// The id of a hold: a lease that keeps the timestamp readable for the following pages.
     pub hold: Option<HoldId>,
+}
+
+impl RangeScan {
+    /// The first page of the newest values, in ascending order.
+    pub fn of(Span { start, end }: Span) -> Self {
+        Self {
+            start,
+            end,
+            at: ReadAt::Newest,
+            direction: Direction::Forward,
+            keys_only: false,
+            limit: None,
+            token: None,
+            resumes: true,
+            hold: None,
+        }
+    }
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
