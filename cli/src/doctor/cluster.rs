@@ -249,10 +249,11 @@ mod tests {
     #[test]
     fn a_cluster_with_tls_or_on_several_machines_is_production() {
         let is_production_at = |addresses: [&str; 3], expiry: Option<u64>| {
-            let [mut leader, ..] = three_voters();
-            leader.evidence.certificate_expiries =
-                expiry.map(|node_ms| v1::CertificateExpiries { node_ms, ..Default::default() });
+            let [leader, ..] = three_voters();
             let mut survey = Survey::of(vec![reply("a:1", leader)]);
+            let node = survey.members[0].reply.as_mut().unwrap().answer.as_mut().unwrap();
+            node.evidence.certificate_expiries =
+                expiry.map(|node_ms| v1::CertificateExpiries { node_ms, ..Default::default() });
             for (member, address) in survey.members.iter_mut().zip(addresses) {
                 member.entry.address = address.to_owned();
             }
