@@ -20,7 +20,7 @@ use tokio::sync::OnceCell;
 
 use super::keys::{KeyStartup, StartedKeys};
 use super::{BootContext, StartInfo, Startup, checks};
-use crate::config::{ClusterSetup, Config};
+use crate::config::Config;
 use crate::environment::{Environment, RealMachine};
 use crate::exit::StopReason;
 use crate::hosting::ballast::Ballast;
@@ -136,8 +136,6 @@ pub(crate) async fn assemble(
     }
     checks::check_has_data(&files, &dir, &identity)?;
     config.encryption.check()?;
-    let is_founder = identity.cluster().is_none()
-        && matches!(config.cluster_setup, ClusterSetup::Bootstrap | ClusterSetup::BootstrapMembers(_));
     let metrics = Arc::new(MetricsRecorder::new(clock.clone(), config.slow_request));
     let keks = KekSettings::load(&config, &random, metrics.clone())?;
     if let Some(keks) = keks.clone().filter(|_| !elastickv_sys::task::is_simulated()) {
@@ -253,7 +251,6 @@ pub(crate) async fn assemble(
         balancer: Balancer::start(&store, Arc::new(balancer_host)),
         config,
         identity,
-        is_founder,
         peers,
         keys,
         store,

@@ -57,8 +57,6 @@ pub struct ServingState {
 pub struct Node {
     pub config: Config,
     pub identity: Arc<LocalIdentity>,
-    /// This process has started without a cluster, in order to create one.
-    pub is_founder: bool,
     pub peers: Arc<Peers>,
     /// `None` on a node without encryption.
     pub keys: Option<KeyManager>,

@@ -235,7 +235,7 @@ async fn founding(node: &Node) -> Option<v1::Founding> {
     /// `elastickv-admin` waits only two seconds for the whole response.
     const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
     let ClusterSetup::BootstrapMembers(founders) = &node.config.cluster_setup else { return None };
-    if !node.is_founder || !node.control_group().status().membership.members.is_empty() {
+    if node.store.groups().has_cluster() || !node.control_group().status().membership.members.is_empty() {
         return None;
     }
     let others = founders.iter().filter(|(name, _)| *name != node.config.node_name);

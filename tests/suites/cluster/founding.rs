@@ -175,3 +175,17 @@ async fn founders_with_different_builds_choose_the_newest_common_version_or_refu
     ensure!(!identity.contains("cluster_id"), "the refusal has left a cluster behind");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: slow"]
+async fn founders_that_restart_with_the_id_of_their_cluster_still_name_the_missing_one() -> Result<()> {
+    let _slot = test_slots::acquire().await?;
+    let kill = Kill { founder: 0, point: "founders-invited".to_owned(), nth: 1, takes_all: true };
+    let (trial, _) = start(["1-1"; FOUNDERS], Some(&kill))?;
+    trial.nodes[0].wait_for_exit(TIMEOUT).await?;
+    for node in &trial.nodes[1..] {
+        node.kill()?;
+        node.start()?;
+    }
+    trial.wait_for("doctor", |report| report.to_string().contains("cannot reach n1")).await
+}
