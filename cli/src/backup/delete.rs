@@ -94,5 +94,8 @@ async fn find(
     let missing =
         || CliError::new(Code::TargetMissing, format!("{target} has no backup with this id")).hint(hint);
     let found = stored.iter().find(|backup| backup.id == args.id).ok_or_else(missing)?;
+    if let Some(error) = found.other_format() {
+        return Err(error.clone().into());
+    }
     Ok((BackupView::listed(&target.to_string(), found), true))
 }

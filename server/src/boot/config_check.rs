@@ -45,6 +45,7 @@ pub fn check_files(config: &Config) -> Result<String, StopReason> {
         });
     }
     let dir = &config.data_dir;
+    elastickv_datadir::check_format(&SystemFiles, dir)?;
     lines.push(match SystemFiles.list(dir) {
         Ok(_) => format!("the data directory {} is readable", dir.display()),
         Err(error) if error.kind() == ErrorKind::NotFound => {

@@ -15,6 +15,7 @@ use crate::artifacts::setup::{Trial, YES};
 use crate::keys::common::{EXIT_START_REFUSED, logged_error};
 
 const NAME: &str = "0.1.0";
+const BACKUP_ID: &str = "20261201T120007.650Z-d82b2ca7";
 
 /// The mode and the content of everything in a directory, and of the directory itself.
 fn contents(path: &Path) -> Result<BTreeMap<PathBuf, (u32, Vec<u8>)>> {
@@ -51,6 +52,14 @@ async fn a_data_directory_of_an_earlier_build_is_refused_and_untouched() -> Resu
     for command in ["doctor", "encryption resync-sidecar"] {
         trial.expect_failure(&format!("{command} --data-dir {}", dir.display()), "OtherBuild", NAME)?;
     }
+    fs::write(trial.operator.home().join("canaries"), "text:a value that is long enough")?;
+    // Without a KEK, the search reads only raw bytes, which works for any format.
+    let kek = trial.operator.home().join("kek").display().to_string();
+    let scan =
+        format!("encryption scan --data-dir {} --canary-file canaries --kek file:{kek}", dir.display());
+    trial.expect_failure(&scan, "was written by", NAME)?;
+    let (has_passed, text) = trial.check_config()?;
+    ensure!(!has_passed && text.contains("DataDirFormat"), "{text}");
     ensure!(contents(&dir)? == before, "the directory has changed");
     Ok(())
 }
@@ -67,13 +76,15 @@ async fn a_backup_of_an_earlier_build_is_refused_and_untouched() -> Result<()> {
     for target in ["backups".to_owned(), format!("file://{}", dir.display())] {
         for line in [
             format!("backup verify {target} --kek file:{kek}"),
-            format!("backup drill {target} --kek file:{kek}"),
+            format!("backup drill {target} --kek file:{kek} --server {}", trial.server.display()),
             format!("backup restore {target} {YES}"),
             format!("backup create {target}"),
+            format!("backup delete {BACKUP_ID} --from {target} {YES}"),
         ] {
             trial.expect_failure(&line, "OtherBuild", NAME)?;
         }
     }
+    ensure!(trial.operator.run_json("backup list backups")?["data"]["backups"][0]["state"] == "other-build");
     // Its retention could otherwise delete the backup.
     trial.expect_failure(&format!("backup schedule file://{}", dir.display()), "OtherBuild", NAME)?;
     ensure!(contents(&dir)? == before, "the target has changed");

@@ -29,7 +29,7 @@ const MAX_UNVERIFIED: Duration = Duration::from_hours(3 * 24);
 
 states! {
     #[derive(Default)]
-    pub enum BackupState { Complete, #[default] Unfinished, Damaged, Deleting }
+    pub enum BackupState { Complete, #[default] Unfinished, Damaged, Deleting, OtherBuild }
 }
 
 /// A full copy with its increments.
@@ -105,8 +105,12 @@ impl From<&v1::KnownBackup> for BackupView {
 }
 
 impl BackupView {
-    pub fn listed(target: &str, Listed { id, description, is_fragment }: &Listed) -> Self {
-        let state = if *is_fragment { BackupState::Unfinished } else { BackupState::Damaged };
+    pub fn listed(target: &str, listed @ Listed { id, description, is_fragment }: &Listed) -> Self {
+        let state = match listed.other_format() {
+            Some(_) => BackupState::OtherBuild,
+            None if *is_fragment => BackupState::Unfinished,
+            None => BackupState::Damaged,
+        };
         let named = Self { target: target.to_owned(), id: id.clone(), state, ..Self::default() };
         let Ok(description @ Description { header, .. }) = description else { return named };
         let recovery_keys = description.recovery_keys.iter().map(ToString::to_string).collect();

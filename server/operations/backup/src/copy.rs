@@ -157,10 +157,8 @@ impl Backups {
         let repository = self.repository(target)?;
         let listed = repository.list().await?;
         repository.check_cluster(&listed, self.cluster_id()?)?;
-        // Such a backup is of another cluster too, although its header cannot be read.
-        let mut errors = listed.iter().filter_map(|listed| listed.description.as_ref().err());
-        if let Some(error) = errors.find(|error| error.kind == ErrorKind::BackupFormat) {
-            return Err(error.clone());
+        if let Some(error) = listed.iter().find_map(Listed::other_format) {
+            return Err(error.kind.with(format!("{error}; move that backup away, or use another target")));
         }
         let intact = listed.into_iter().filter_map(|Listed { description, .. }| description.ok());
         Ok((repository, intact.collect()))

@@ -26,6 +26,7 @@ pub struct EncryptedDir {
 impl EncryptedDir {
     /// Returns `None` unless `dir` is a data directory with encrypted files. Takes no lock.
     pub fn find(files: SharedFiles, dir: &Path) -> io::Result<Option<Self>> {
+        elastickv_datadir::check_format(&*files, dir).map_err(io::Error::other)?;
         let Ok(Some(identity)) = read_identity(&*files, dir) else { return Ok(None) };
         let Some((cluster, _)) = identity.cluster else { return Ok(None) };
         let hints = match KeyHints::read(&*files, dir)? {

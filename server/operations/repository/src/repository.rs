@@ -120,6 +120,13 @@ impl Description {
     }
 }
 
+impl Listed {
+    /// The error, if this is the backup of another build. It may be intact, and must stay as it is.
+    pub fn other_format(&self) -> Option<&BackupError> {
+        self.description.as_ref().err().filter(|error| error.kind == ErrorKind::BackupFormat)
+    }
+}
+
 impl Moment {
     pub fn is_within(self, from: Timestamp, until: Timestamp) -> bool {
         match self {

@@ -177,7 +177,7 @@ impl Trial {
         Ok(())
     }
 
-    fn check_config(&self) -> Result<(bool, String)> {
+    pub fn check_config(&self) -> Result<(bool, String)> {
         let mut command = Command::new(workspace::testing_server()?);
         command.args(["config", "check", "--config", "trial/nodes/n1/elastickv.yaml"]);
         let output = command.current_dir(self.operator.home()).output()?;
