@@ -12,8 +12,8 @@ const PROGRAMS: [&str; 6] = ["-p", "elastickv", "-p", "elastickv-admin", "--feat
 /// The newest version with these libraries on conda-forge. It is older than the `rust-version` of this project.
 const CROSS_TOOLCHAIN: &str = "rust=1.96.0 rust-src=1.96.0 rust-std-aarch64-apple-darwin=1.96.0";
 /// Lets that compiler accept what has become stable since. It wraps only the crates of the workspace, because a library
-/// without `std` does not know all of these features.
-const NEWER_FEATURES: &str = r#"#!/bin/sh
+/// without `std` does not know all of these features. Debian's `sh` would drop the variables with a hyphen in their name.
+const NEWER_FEATURES: &str = r#"#!/bin/bash
 RUSTC_BOOTSTRAP=1 exec "$@" -A unused_features -Z 'crate-attr=feature(
     atomic_from_mut, bool_to_result, box_as_ptr, box_take, box_vec_non_null, drop_guard, float_algebraic, fs_set_times,
     int_format_into, int_lowest_highest_one, isolate_most_least_significant_one, local_key_cell_update, never_type,
