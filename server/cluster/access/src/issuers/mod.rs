@@ -137,9 +137,6 @@ impl fmt::Display for TokenPattern {
     }
 }
 
-#[cfg(test)]
-mod tests;
-
 impl IssuerSettings {
     pub fn check(&self) -> Result<(), String> {
         let is_plain = |byte: u8| byte.is_ascii_graphic() && !b"?#@".contains(&byte);
@@ -156,3 +153,6 @@ impl IssuerSettings {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests;
