@@ -72,7 +72,8 @@ super::entries! {
         hint: "{cli} backup list   # shows the times that can be restored",
         story: "A backup covers the time from its full copy to its last increment. The most recent seconds become \
                 restorable with the next increment. A backup from `backup create` covers only one instant: restore it \
-                with --at newest, and perhaps --id.",
+                with --at newest, and perhaps --id. A time within a step of the clocks cannot be restored: use one of \
+                the times in the error, or a timestamp.",
     }
     RestoreRefused 2211 Refused {
         title: "this restore is not possible",

@@ -40,6 +40,21 @@ pub enum SafetyRule {
     LostVotes,
     /// A second file says how far a log was synced, so that zeroes at its end are damage.
     SyncedEnd,
+
+    /// A start that has met an error of the disk is repeated.
+    StartRetries,
+    /// A damaged log is kept, and is read again, until its replacement has all records.
+    KeptLogs,
+    /// A store that cannot be opened is tried again until its replacement is complete.
+    KeptStores,
+    /// A damaged table is kept, and is read again, until its lost values are replaced.
+    KeptTables,
+    /// A leader that cannot read its files steps down.
+    FailingReadsStepDown,
+    /// A jump of the system clock ends the read lease.
+    LeaseEndsAtPause,
+    /// A restore refuses a time within a step of the clocks.
+    StepsInBackups,
     /// In a compaction, the newer entry of a key replaces the older one.
     CompactionOrder,
     /// A store syncs the name of a new manifest before it removes the replaced tables, or reports a checkpoint.

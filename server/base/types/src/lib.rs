@@ -3,6 +3,7 @@
 //! Ids, indexes, terms and timestamps each have their own type. So the compiler reports an error if they are mixed up.
 //! Invalid values, such as a zero id, cannot be constructed. This crate has no access to files, network or clock.
 
+mod clock_step;
 mod error_reason;
 mod ids;
 pub mod key_spaces;
@@ -14,6 +15,7 @@ pub mod size;
 mod span;
 mod time;
 
+pub use clock_step::{ClockStep, ClockStepOutcome};
 pub use error_reason::ErrorReason;
 pub use ids::{
     ClusterId, FullNodeId, GroupId, MoveId, OperationId, RangeId, ReplicaId, RequestId, ShortNodeId, StoreId,

@@ -20,12 +20,12 @@ use elastickv_repository::{
 use elastickv_store::{HoldId, NameHasher, ReadAt, Requester};
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_types::key_spaces::NAME_SECRET;
-use elastickv_types::{GroupId, SpanSet, Timestamp};
+use elastickv_types::{ClockStep, GroupId, SpanSet, Timestamp};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
-use crate::export::{ExportRequest, ExportRows, ReadClockLeads, clock_leads};
+use crate::export::{ExportRequest, ExportRows, ReadClockJumps, clock_jumps};
 use crate::increment::{CopyPart, RestoredKeys};
 use crate::jobs::{CopyProgress, JobOutcome};
 use crate::retry::{Retries, retry, unavailable};
@@ -307,7 +307,8 @@ impl Backups {
     ) -> Result<Summary> {
         manifest.placement = self.store().groups().catalog().placement.map(placement);
         manifest.settings = self.settings_for_manifest();
-        manifest.clock_leads = self.clock_leads(manifest.after.max(growing.known.from)).await;
+        (manifest.clock_leads, manifest.clock_steps) =
+            self.clock_jumps(manifest.after.max(growing.known.from)).await;
         retry(options.retry_timeout, || backup.write_manifest(growing.known.summary, &manifest)).await
     }
 
@@ -318,12 +319,16 @@ impl Backups {
         .await
     }
 
-    /// The leads of all clocks that have lasted beyond a timestamp.
-    async fn clock_leads(&self, after: Timestamp) -> Vec<ClockLead> {
+    /// The leads and the steps of all clocks that have lasted beyond a timestamp.
+    async fn clock_jumps(&self, after: Timestamp) -> (Vec<ClockLead>, Vec<ClockStep>) {
         let others =
-            self.store().call_members::<ReadClockLeads>(&()).await.into_iter().flat_map(|(_, leads)| leads);
-        let all = BTreeSet::from_iter(others.chain(clock_leads(self.store().groups().control())));
-        all.into_iter().filter(|lead| lead.at_ms + 2 * lead.by_ms >= after.unix_ms()).collect()
+            self.store().call_members::<ReadClockJumps>(&()).await.into_iter().map(|(_, jumps)| jumps);
+        let (mut leads, mut steps) = (BTreeSet::new(), BTreeSet::new());
+        for (its_leads, its_steps) in others.chain([clock_jumps(self.store().groups().control())]) {
+            leads.extend(its_leads.into_iter().filter(|lead| lead.at_ms + 2 * lead.by_ms >= after.unix_ms()));
+            steps.extend(its_steps.into_iter().filter(|step| step.until_ms >= after.unix_ms()));
+        }
+        (leads.into_iter().collect(), steps.into_iter().collect())
     }
 
     /// The digest of the values at a timestamp, without those that have expired at `unexpired_at`.

@@ -16,7 +16,7 @@ use elastickv_store::{Call, Group, Procedure, StoreError};
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::task::in_place;
 use elastickv_txn::{ReadAt, ReadFailure, below_prepared};
-use elastickv_types::{Span, SpanSet, Timestamp};
+use elastickv_types::{ClockStep, Span, SpanSet, Timestamp};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
@@ -34,7 +34,7 @@ const MAX_READ_TIME: Duration = Duration::from_secs(5);
 
 pub(crate) fn register(backups: &Arc<Backups>) {
     backups.store().register(Arc::new(ExportRows(backups.clone())));
-    backups.store().register(Arc::new(ReadClockLeads));
+    backups.store().register(Arc::new(ReadClockJumps));
 }
 
 /// Reads the next rows of some keys, and writes them as one object.
@@ -217,19 +217,20 @@ pub(crate) fn read<T>(
     })
 }
 
-/// Asks a member when its clock has jumped ahead. A restore needs this to convert a wall time to a timestamp.
-pub(crate) struct ReadClockLeads;
+/// Asks a member when its clock has jumped. A restore needs this to convert a wall time to a timestamp.
+pub(crate) struct ReadClockJumps;
 
-pub(crate) fn clock_leads(group: &Group) -> Vec<ClockLead> {
-    group.clock().raises().into_iter().map(|(at_ms, by_ms)| ClockLead { at_ms, by_ms }).collect()
+pub(crate) fn clock_jumps(group: &Group) -> (Vec<ClockLead>, Vec<ClockStep>) {
+    let leads = group.clock().raises().into_iter().map(|(at_ms, by_ms)| ClockLead { at_ms, by_ms });
+    (leads.collect(), group.clock().steps())
 }
 
-impl Procedure for ReadClockLeads {
-    const NAME: &'static str = "backup.clock-leads";
+impl Procedure for ReadClockJumps {
+    const NAME: &'static str = "backup.clock-jumps";
     type Request = ();
-    type Response = Vec<ClockLead>;
+    type Response = (Vec<ClockLead>, Vec<ClockStep>);
 
-    async fn execute(&self, Call { group, .. }: Call<'_>, (): &()) -> Result<Vec<ClockLead>, StoreError> {
-        Ok(clock_leads(group))
+    async fn execute(&self, Call { group, .. }: Call<'_>, (): &()) -> Result<Self::Response, StoreError> {
+        Ok(clock_jumps(group))
     }
 }

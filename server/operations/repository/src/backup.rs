@@ -22,6 +22,7 @@ use crate::manifest::{blocks, samples};
 use crate::repository::{
     CHECKPOINTS, CONCURRENT_READS, HEADER, KEYS, MANIFESTS, SUMMARIES, document, id_prefix,
 };
+use crate::wall_time::{self, MAX_CLOCK_LEAD_MS};
 use crate::{
     BackupError, BackupHeader, BackupRow, Block, Contents, DataObject, Description, Digest, DraftManifest,
     ErrorKind, Extent, Manifest, Moment, NewestRows, ObjectCipher, RecoveredKey, RecoveryKey, Repository,
@@ -29,8 +30,6 @@ use crate::{
 };
 
 const KEK_TIMEOUT: Duration = Duration::from_secs(10);
-/// The clock of a node is never further ahead of wall time than this, unless wall time was corrected.
-const MAX_CLOCK_LEAD_MS: u64 = 1000;
 /// With their backoff, the retries outlast an outage of at least 11 seconds.
 const READ_RETRIES: u32 = 7;
 const CONCURRENT_EXTENTS: usize = 4;
@@ -399,21 +398,31 @@ impl Backup {
             stream::iter(self.manifest_names(summary).await?).map(read).buffered(CONCURRENT_READS);
         let mut manifests = Vec::new();
         let mut reached = Timestamp::ZERO;
-        while reached < end.max(self.description.header.from)
+        let needed = end.max(self.description.header.from);
+        let may_matter = |manifests: &[Manifest]| match moment {
+            Moment::Time(unix_ms) => wall_time::needs_next_manifest(manifests, unix_ms),
+            Moment::Newest | Moment::Timestamp(_) => false,
+        };
+        while (reached < needed || may_matter(&manifests))
             && let Some((stored, name)) = unread.next().await
         {
-            let stored = stored.map_err(|error| with_earlier_time(error, reached))?.into();
-            let manifest: Option<Manifest> = in_place(|| self.cipher.decrypt_record(&name, stored));
-            let manifest = manifest
-                .filter(|next| next.after == reached)
-                .ok_or_else(|| with_earlier_time(self.altered(&name), reached))?;
+            let manifest = stored.and_then(|stored| {
+                let manifest: Option<Manifest> =
+                    in_place(|| self.cipher.decrypt_record(&name, stored.into()));
+                manifest.filter(|next| next.after == reached).ok_or_else(|| self.altered(&name))
+            });
+            let manifest = match manifest {
+                Err(error) if error.is_damage() && reached >= needed => break,
+                manifest => manifest.map_err(|error| with_earlier_time(error, reached))?,
+            };
             reached = manifest.up_to;
             manifests.push(manifest);
         }
         let at = match moment {
             Moment::Time(unix_ms) => {
-                last_timestamp(&manifests, unix_ms).max(self.description.header.from).min(reached)
+                wall_time::timestamp_of(&manifests, unix_ms)?.max(self.description.header.from).min(reached)
             }
+
             _ if reached < end => return Err(self.missing(&format!("{MANIFESTS}/{:08}", manifests.len()))),
             _ => end,
         };
@@ -474,13 +483,6 @@ fn with_earlier_time(error: BackupError, after: Timestamp) -> BackupError {
     error
         .kind
         .with(format!("{error}; a restore with --at {after} does not need it (the state of {second} UTC)"))
-}
-
-/// The highest timestamp that a write can have if it was acknowledged before a wall time.
-fn last_timestamp(manifests: &[Manifest], unix_ms: u64) -> Timestamp {
-    let leads = manifests.iter().flat_map(|manifest| &manifest.clock_leads);
-    let latest_ms = leads.map(|lead| lead.time_at(unix_ms)).fold(unix_ms, u64::max);
-    Timestamp::from_unix_ms(latest_ms + 1).previous()
 }
 
 pub(crate) async fn wrap_key(

@@ -3,7 +3,7 @@
 use elastickv_types::{ClusterId, KekLabel, KeyId, Timestamp};
 use serde::{Deserialize, Serialize};
 
-pub(crate) const FORMAT: u32 = 2;
+pub(crate) const FORMAT: u32 = 3;
 
 /// Not encrypted, but every other object is bound to its checksum. It never changes.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

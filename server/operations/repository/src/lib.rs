@@ -26,6 +26,7 @@ mod rows;
 mod storage;
 #[cfg(test)]
 mod tests;
+mod wall_time;
 
 pub use backup::Backup;
 pub use cipher::ObjectCipher;

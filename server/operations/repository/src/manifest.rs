@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use elastickv_types::key_spaces::container_of;
-use elastickv_types::{Span, SpanSet, Timestamp};
+use elastickv_types::{ClockStep, Span, SpanSet, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::{BackupRow, Digest};
@@ -29,6 +29,7 @@ pub struct Manifest {
     pub clock_leads: Vec<ClockLead>,
     /// The settings of the cluster that are not rows, as an encoded record.
     pub settings: Option<Bytes>,
+    pub clock_steps: Vec<ClockStep>,
 }
 
 /// A manifest that is not complete.
@@ -211,10 +212,15 @@ mod tests {
             placement: Some(Placement { replicas: 4, range_bytes: 5, dead_after_ms: 6 }),
             clock_leads: vec![ClockLead { at_ms: 7, by_ms: 8 }],
             settings: Some("s".into()),
+            clock_steps: vec![ClockStep {
+                from_ms: 9,
+                until_ms: 10,
+                outcome: elastickv_types::ClockStepOutcome::Accepted,
+            }],
         };
         assert_format(
             &manifest,
-            b"\x97\x01\x02\x90\x92\x03\xc4\x100123456789abcdef\x93\x04\x05\x06\x91\x92\x07\x08\xc4\x01s",
+            b"\x98\x01\x02\x90\x92\x03\xc4\x100123456789abcdef\x93\x04\x05\x06\x91\x92\x07\x08\xc4\x01s\x91\x93\x09\x0a\xa8Accepted",
         );
     }
 

@@ -29,6 +29,8 @@ use tokio::time::{Instant, sleep};
 
 use crate::hosting::{Hosting, LeadershipObstacle};
 use calls::{AcceptStep, ReadClock};
+use elastickv_txn::MAX_SMALL_CORRECTION_MS;
+use elastickv_types::{ClockStep, ClockStepOutcome};
 use measurement::{MAX_SKEW_MS, Measurement, Offset};
 use step_limit::{StepLimit, is_same_step};
 
@@ -45,6 +47,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 const STARTUP_ANSWER_TIME: Duration = Duration::from_millis(200);
 /// A larger difference between the system clocks and the cluster's time is reported.
 const WARNING_SKEW_MS: i64 = 500;
+/// A restore to a time is accurate to this.
+const MAX_UNRECORDED_MS: i64 = 1_000;
 /// Even the fastest measurement leaves a small doubt. It is part of the tolerance for early expiry.
 const IGNORED_LAG_MS: i64 = 10;
 const ACCEPT_TIMEOUT: Duration = Duration::from_secs(4);
@@ -74,11 +78,14 @@ struct SyncState {
     /// How far the correct time may be ahead of wall time.
     possible_lag_ms: i64,
     refused_step_ms: i64,
+    /// A wall time at which the system clocks still agreed with it.
+    agreed_ms: u64,
 }
 
 impl TimeSync {
     pub(super) fn new(store: Store, system_clock: SharedClock, follows_steps: bool) -> Arc<Self> {
-        let state = SyncState { limit: StepLimit::default(), possible_lag_ms: 0, refused_step_ms: 0 };
+        let state =
+            SyncState { limit: StepLimit::default(), possible_lag_ms: 0, refused_step_ms: 0, agreed_ms: 0 };
         Arc::new(Self {
             store,
             system_clock,
@@ -231,6 +238,7 @@ impl TimeSync {
         let mut state = self.state.lock();
         state.limit.spend(spent_ms, Instant::now());
         self.correct(&mut state, correction_ms, interval.lag_after(correction_ms, i64::MAX));
+        state.agreed_ms = self.wall_ms();
     }
 
     fn follow(&self, proposals: Offset, system_clocks: Offset) {
@@ -241,6 +249,7 @@ impl TimeSync {
         self.correct(&mut state, correction_ms, proposals.lag_after(correction_ms, lag_ms));
 
         let step_ms = step_after(system_clocks, correction_ms);
+        self.record_step(&mut state, correction_ms, step_ms);
         match (std::mem::replace(&mut state.refused_step_ms, step_ms), step_ms) {
             (0, 0) => {}
             (0, _) => tracing::warn!(
@@ -252,6 +261,37 @@ impl TimeSync {
                 tracing::info!(correction_ms, "the cluster's time agrees with the clocks of the voters again")
             }
             _ => {}
+        }
+    }
+
+    /// Tells the backups about a step. `step_ms` is what the cluster still refuses after the correction.
+    fn record_step(&self, state: &mut SyncState, correction_ms: i64, step_ms: i64) {
+        let now_ms = self.wall_ms();
+        let from_ms = state.agreed_ms;
+        let record = |until_ms, outcome| self.clock().record_step(ClockStep { from_ms, until_ms, outcome });
+        let was_refused = state.refused_step_ms != 0;
+        // Without an acceptance, a large correction only means that this node has been paused.
+        let was_wanted = self.follows_steps || state.limit.has_accepted(Instant::now());
+        let size_ms = correction_ms.saturating_abs();
+        // The writes between a small jump and its measurement have timestamps from before the jump.
+        let is_small_jump = (MAX_UNRECORDED_MS..=MAX_SMALL_CORRECTION_MS).contains(&correction_ms);
+        if (was_refused && size_ms > WARNING_SKEW_MS)
+            || (was_wanted && size_ms > MAX_SMALL_CORRECTION_MS)
+            || is_small_jump
+        {
+            // After a step back, the timestamps run at half speed until wall time has caught up.
+            record(
+                now_ms.saturating_add(2 * correction_ms.min(0).unsigned_abs()),
+                ClockStepOutcome::Accepted,
+            );
+        } else if step_ms == 0 && self.clock().has_refused_step() {
+            record(now_ms, ClockStepOutcome::Corrected);
+        }
+        if step_ms == 0 {
+            // The clocks were read a moment ago.
+            state.agreed_ms = now_ms.saturating_sub(millis(ANSWER_TIMEOUT));
+        } else {
+            record(u64::MAX, ClockStepOutcome::Refused);
         }
     }
 

@@ -37,6 +37,10 @@ impl StepLimit {
         self.accepted = Some((step_ms, now));
     }
 
+    pub fn has_accepted(&self, now: Instant) -> bool {
+        self.accepted.is_some_and(|(_, at)| now - at < ACCEPTANCE_TIME)
+    }
+
     /// Whether wall time may move to a system clock that is `skew_ms` ahead of it. Catching up with the possible lag is
     /// free, because the times to live already include that lag.
     pub fn allows(&self, skew_ms: i64, possible_lag_ms: i64, now: Instant) -> bool {

@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use super::select::{RestoreScope, SelectedRows};
 use super::source::RestoreSource;
 use super::transfer::RowTransfer;
-use crate::export::ReadClockLeads;
+use crate::export::ReadClockJumps;
 use crate::jobs::CopyProgress;
 use crate::retry::{retry, unavailable};
 use crate::service::Backups;
@@ -180,7 +180,7 @@ impl Backups {
         let members = self.store().members();
         let calls = members
             .iter()
-            .map(|member| self.store().call_member(&ReadClockLeads, member.id, &(), MEMBER_TIMEOUT));
+            .map(|member| self.store().call_member(&ReadClockJumps, member.id, &(), MEMBER_TIMEOUT));
         let answers = join_all(calls).await;
         members.into_iter().zip(answers).find(|(_, answer)| answer.is_err()).map(|(member, _)| member.name)
     }

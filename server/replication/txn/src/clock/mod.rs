@@ -20,11 +20,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use elastickv_sys::clock::{MonotonicTime, SharedClock};
-use elastickv_types::{Timestamp, millis};
+use elastickv_types::{ClockStep, ClockStepOutcome, Timestamp, millis};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
 const REMEMBERED_RAISES: usize = 64;
+const REMEMBERED_STEPS: usize = 16;
+/// A larger change of the system clock between two synchronizations may be a step.
+const MAX_DRIFT_MS: u64 = 500;
 /// A larger correction of wall time is a *step*.
 pub const MAX_SMALL_CORRECTION_MS: i64 = 5_000;
 
@@ -49,6 +52,10 @@ struct ClockState {
     lead: Lead,
     /// The wall times of the last raises, and their sizes, in milliseconds.
     raises: VecDeque<(u64, u64)>,
+    /// Newest first.
+    steps: VecDeque<ClockStep>,
+    /// The wall time and the system time at the last synchronization.
+    synchronized_ms: Option<(u64, u64)>,
     /// The wall time at `started`.
     unix_at_start: Duration,
     /// How far the correct time may be ahead of wall time.
@@ -113,6 +120,8 @@ impl HybridClock {
                 last: Timestamp::ZERO,
                 lead,
                 raises: VecDeque::new(),
+                steps: VecDeque::new(),
+                synchronized_ms: None,
                 unix_at_start,
                 possible_lag: Duration::ZERO,
                 observed_since: Timestamp::from_unix_ms(millis(unix_at_start)),
@@ -149,6 +158,7 @@ impl HybridClock {
         if !self.is_synchronized() || correction_ms.saturating_abs() > MAX_SMALL_CORRECTION_MS {
             state.observed_since = Timestamp::from_unix_ms(millis(self.wall(&state, self.0.clock.now())));
         }
+        state.synchronized_ms = Some((millis(self.wall(&state, self.0.clock.now())), self.0.clock.unix_ms()));
         self.0.is_synchronized.send_if_modified(|is_synchronized| !std::mem::replace(is_synchronized, true));
     }
 
@@ -236,6 +246,35 @@ impl HybridClock {
     /// timestamp of a wall time.
     pub fn raises(&self) -> Vec<(u64, u64)> {
         self.0.state.lock().raises.iter().copied().collect()
+    }
+
+    /// Records a step of the system clocks. It replaces the newest record if that step was still refused.
+    pub fn record_step(&self, step: ClockStep) {
+        let steps = &mut self.0.state.lock().steps;
+        steps.pop_front_if(|last| last.outcome == ClockStepOutcome::Refused);
+        steps.truncate(REMEMBERED_STEPS - 1);
+        steps.push_front(step);
+    }
+
+    pub fn has_refused_step(&self) -> bool {
+        self.0.state.lock().steps.front().is_some_and(|step| step.outcome == ClockStepOutcome::Refused)
+    }
+
+    /// The last steps. A backup needs them to know which wall times have no timestamp. A jump since the last
+    /// synchronization counts as a refused step, because the backup may end before the next one.
+    pub fn steps(&self) -> Vec<ClockStep> {
+        let synchronized_ms = self.0.state.lock().synchronized_ms;
+        if let Some((from_ms, system_ms)) = synchronized_ms {
+            let expected_ms = system_ms + self.wall_time().unix_ms().saturating_sub(from_ms);
+            if self.0.clock.unix_ms().abs_diff(expected_ms) > MAX_DRIFT_MS && !self.has_refused_step() {
+                self.record_step(ClockStep {
+                    from_ms,
+                    until_ms: u64::MAX,
+                    outcome: ClockStepOutcome::Refused,
+                });
+            }
+        }
+        self.0.state.lock().steps.iter().copied().collect()
     }
 
     /// Assigns `count` new timestamps. Returns `None` and assigns nothing if the last timestamp would be
