@@ -48,6 +48,11 @@ impl StopReason {
         Self { exit: ServerExitCode::Refused, name, what: what.to_string(), remedy: remedy.to_string() }
     }
 
+    /// Marks a refusal whose cause can end without an operator. A starting node waits for that.
+    pub fn temporary(self) -> Self {
+        Self { exit: ServerExitCode::Fault, ..self }
+    }
+
     pub fn fault(name: &'static str, what: impl ToString, remedy: impl ToString) -> Self {
         Self { exit: ServerExitCode::Fault, name, what: what.to_string(), remedy: remedy.to_string() }
     }

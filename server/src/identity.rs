@@ -248,8 +248,8 @@ mod tests {
             std::fs::write(&path, text).unwrap();
             load(dir.path(), "n1").unwrap_err().name
         };
-        assert_eq!(refusal(&good.replace("\"format\": 7", "\"format\": 6")), "DataDirFormat");
-        assert_eq!(refusal(r#"{"format": 8, "other_field": 1}"#), "DataDirFormat");
+        assert_eq!(refusal(&good.replace("\"format\": 8", "\"format\": 7")), "DataDirFormat");
+        assert_eq!(refusal(r#"{"format": 9, "other_field": 1}"#), "DataDirFormat");
         assert_eq!(refusal(&good.replace("store_id", "stored_id")), "IdentityDamaged");
         assert_eq!(refusal(&good.replace("0101-", "0102-")), "IdentityDamaged");
         assert_eq!(refusal(""), "IdentityDamaged");

@@ -12,6 +12,7 @@ use elastickv_fsm::{PerformError, SnapshotFileError, UnsupportedVersion};
 use elastickv_kek::{KekError, KekUri};
 use elastickv_keyring::{KeyringError, Remedy};
 use elastickv_log::LogError;
+use elastickv_sys::files::Files;
 
 use crate::config::MissingRequiredSetting;
 use crate::exit::{REJOIN, StopReason};
@@ -32,6 +33,10 @@ enum Cause {
     WrongLog,
     /// Acknowledged data is lost.
     DataLost,
+    /// The log lacks records, and the files that may have them are missing or unreadable.
+    NoOtherCopy,
+    /// The log is damaged again before its repair has ended.
+    SecondRepair,
     Settings,
 }
 
@@ -53,6 +58,13 @@ impl Cause {
                  `log` away, and the next start continues from the store"
             }
             Cause::DataLost => REJOIN,
+            Cause::NoOtherCopy => {
+                "check the disk, and start the other members; to continue without the lost records, see \
+                 \"A node that waits for its files\" in the operator guide"
+            }
+            Cause::SecondRepair => {
+                "check the disk; if the other members have a leader, move the earlier log out of the data directory"
+            }
             Cause::Settings => "correct the settings, then start again",
         }
     }
@@ -60,7 +72,8 @@ impl Cause {
 
 fn stop(cause: Cause, name: &'static str, what: impl ToString) -> StopReason {
     let name = if cause == Cause::DiskFull { DISK_FULL } else { name };
-    StopReason::refused(name, what, cause.remedy())
+    let stop = StopReason::refused(name, what, cause.remedy());
+    if cause == Cause::SecondRepair { stop.temporary() } else { stop }
 }
 
 impl From<OpenGroupError> for StopReason {
@@ -81,6 +94,9 @@ impl From<OpenGroupError> for StopReason {
             OpenGroupError::StoreBehindLog { .. } => ("StoreBehindLog", Cause::DataLost),
             OpenGroupError::LogContradictsStore { .. } => ("LogContradictsStore", Cause::DataLost),
             OpenGroupError::Raft(_) => ("GroupUnusable", Cause::System),
+            OpenGroupError::NoOtherCopy(_) => {
+                return stop(Cause::NoOtherCopy, "LogUnusable", error).temporary();
+            }
         };
         stop(cause, name, error)
     }
@@ -100,11 +116,13 @@ pub fn replica_dir(dir: &Path, error: &io::Error) -> StopReason {
 
 pub fn store(dir: &Path, error: &EngineError) -> StopReason {
     let what = format!("cannot use the store in {}: {error}", dir.display());
-    stop(cause_of_engine(error), "StoreUnusable", what)
+    let stop = stop(cause_of_engine(error), "StoreUnusable", what);
+    // The data directory is locked, so an earlier attempt of this process still has the store.
+    if matches!(error, EngineError::Locked { .. }) { stop.temporary() } else { stop }
 }
 
-pub fn cannot_set_aside(dir: &Path, error: &io::Error) -> StopReason {
-    let what = format!("cannot open or rename the store in {}: {error}", dir.display());
+pub fn store_dir(dir: &Path, error: &io::Error) -> StopReason {
+    let what = format!("cannot replace the store in {}: {error}", dir.display());
     stop(cause_of_io(error.kind()), "StoreUnusable", what)
 }
 
@@ -192,12 +210,14 @@ pub fn sidecar_io(path: &Path, error: &io::Error) -> StopReason {
     stop(cause_of_io(error.kind()), "SidecarUnusable", format!("{}: {error}", path.display()))
 }
 
-pub fn sidecar_missing(path: &Path, evidence: &str) -> StopReason {
+/// A node waits if the whole directory of the sidecar is missing, because that may be a volume that comes late.
+pub fn sidecar_missing(files: &dyn Files, path: &Path, evidence: &str) -> StopReason {
     let text = format!(
         "{} is missing, but {evidence}: only the sidecar contains the epochs that this node has used",
         path.display()
     );
-    StopReason::refused("SidecarMissing", text, SIDECAR_LOST)
+    let stop = StopReason::refused("SidecarMissing", text, SIDECAR_LOST);
+    if path.parent().is_some_and(|dir| files.exists(dir).unwrap_or(false)) { stop } else { stop.temporary() }
 }
 
 /// The error for a node that belongs to a cluster but has no log. A node creates its log before it joins a cluster, so
@@ -230,6 +250,7 @@ fn cause_of_log(error: &LogError) -> Cause {
         }
         LogError::Damaged { .. } if error.damaged_file().is_none() => Cause::WrongLog,
         LogError::ForeignGroup { .. } => Cause::WrongLog,
+        LogError::RepairUnfinished { .. } => Cause::SecondRepair,
         LogError::Damaged { .. }
         | LogError::Outdated { .. }
         | LogError::SegmentMissing { .. }
@@ -246,6 +267,7 @@ fn cause_of_engine(error: &EngineError) -> Cause {
         EngineError::Full { .. } => Cause::DiskFull,
         EngineError::Unopenable { .. } => Cause::StoreDamaged,
         EngineError::Fault { .. }
+        | EngineError::Unreadable { .. }
         | EngineError::Locked { .. }
         | EngineError::TimedOut { .. }
         | EngineError::Cancelled { .. }

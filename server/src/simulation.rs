@@ -12,6 +12,7 @@ use tokio::sync::{mpsc, watch};
 use crate::boot::{self, Startup};
 use crate::config::args::{self, ServerCommand};
 pub use crate::environment::{Environment, Machine};
+use crate::exit::{ServerExitCode, StopReason};
 use crate::listener::Authorizer;
 use crate::logging::Logs;
 pub use crate::net::Channel;
@@ -87,4 +88,9 @@ pub fn start(
         Err(serve::run_until_failure(&node).await.into())
     });
     Ok((gateway, running))
+}
+
+/// Whether a service manager would start a node again after this error.
+pub fn is_restarted(error: &anyhow::Error) -> bool {
+    error.downcast_ref::<StopReason>().is_none_or(|stop| stop.exit == ServerExitCode::Fault)
 }

@@ -12,6 +12,7 @@ use elastickv_sys::clock::{SharedClock, SystemClock};
 use elastickv_sys::files::{SharedFiles, SystemFiles};
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_test_support::clock::ShiftedClock;
+use elastickv_test_support::failing_files::{FailingFiles, FailureRules, RuleFile};
 use elastickv_test_support::lossy_files::{LossyFiles, SyncBehavior};
 use elastickv_test_support::{failing_kek, failpoints, nonce_recorder};
 use elastickv_txn::HybridClock;
@@ -23,6 +24,10 @@ pub struct TestingSettings {
     /// Keep unsynced data in memory, so that killing the process loses it.
     #[arg(long = "testing-file-layer", value_name = "LAYER")]
     file_layer: Option<FileLayer>,
+    /// File with rules that make file calls fail. The node reads it at each call.
+    #[arg(long = "testing-failures-file", value_name = "FILE")]
+    failures_file: Option<PathBuf>,
+
     /// File with the offset of the wall clock in milliseconds.
     #[arg(long = "testing-wall-offset-file", value_name = "FILE")]
     wall_offset_file: Option<PathBuf>,
@@ -71,6 +76,14 @@ pub fn is_internal(headers: &http::HeaderMap) -> bool {
 
 impl TestingSettings {
     pub fn files(&self) -> io::Result<SharedFiles> {
+        let files = self.lossy_files()?;
+        Ok(match &self.failures_file {
+            Some(file) => FailingFiles::with_rules(files, FailureRules::from_file(RuleFile(file.clone()))),
+            None => files,
+        })
+    }
+
+    fn lossy_files(&self) -> io::Result<SharedFiles> {
         let syncs = match self.file_layer {
             None => return Ok(SystemFiles::shared()),
             Some(FileLayer::Losing) => SyncBehavior::Honoured,

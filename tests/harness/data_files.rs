@@ -71,11 +71,13 @@ impl FileKind {
         let name = path.file_name()?.to_str()?;
         let parent = path.parent()?.file_name().and_then(|parent| parent.to_str()).unwrap_or_default();
         Some(match (parent, name) {
-            _ if path.to_str()?.contains(".aside-") => Temporary,
+            _ if [".aside", "/state.new/"].iter().any(|part| path.to_string_lossy().contains(part)) => {
+                Temporary
+            }
             _ if [".tmp", ".new", ".damaged", ".differing"].iter().any(|ending| name.ends_with(ending)) => {
                 Temporary
             }
-            ("log.new" | "log.old", _) | ("log", "lost.log") => Temporary,
+            ("log.tmp" | "log.new" | "log.old", _) | ("log", "lost.log") => Temporary,
             ("", "LOCK") => Lock,
             ("", "ballast") => Ballast,
             ("", "identity.json") => Identity,

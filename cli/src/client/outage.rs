@@ -94,7 +94,7 @@ fn repair(name: &str, cause: &Impairment) -> Option<String> {
     match cause {
         Impairment::NoAnswer => Some(format!("start {name}")),
         Impairment::FullDisk => Some(format!("free disk space on {name}")),
-        Impairment::SlowDisk => Some(format!("repair the disk of {name}")),
+        Impairment::SlowDisk | Impairment::FailingReads => Some(format!("repair the disk of {name}")),
         Impairment::CutOff => Some(format!("repair the network of {name}")),
         Impairment::Leaving => Some(format!("undrain {name}")),
         Impairment::Broken(_) | Impairment::Missing | Impairment::Blocked(_) | Impairment::Lagging => None,

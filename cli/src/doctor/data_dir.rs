@@ -5,14 +5,17 @@ use std::path::Path;
 use elastickv_crypto::WrapContext;
 use elastickv_kek::{Kek, KekError};
 use elastickv_keyring::{KeyringError, Remedy, Sidecar};
-use elastickv_offline::{DataDirReport, KeyTableSource, LocalKeyState, LocalKeyStateError, StoreProblem};
+use elastickv_offline::{
+    DataDirReport, KeyTableSource, LocalKeyState, LocalKeyStateError, OldCopy, StoreProblem,
+};
 use elastickv_sys::files::DiskSpace;
 use tokio::time::Instant;
 
 use super::cluster::finished;
-use super::reports::{DoctorReport, Examination, Finding, Severity};
+use super::reports::{DoctorReport, Examination, Finding, Severity, replaced_store};
 use crate::args::KekArgs;
 use crate::client::Session;
+use crate::cluster::reports::only_copy_text;
 use crate::error::{CliError, Code};
 use crate::output::amounts::bytes_text;
 use crate::runner::CommandResult;
@@ -48,6 +51,12 @@ pub(crate) async fn run(
         _ if kek.is_none() => examination.not_examined(what, "they are encrypted; use --kek URI"),
         Ok(()) => examination.not_examined(what, "they are encrypted, and the node has lost its keys"),
         Err(error) => examination.not_examined(what, format!("they are encrypted: {error}")),
+    }
+    match &examined.old_copies {
+        Ok(copies) => {
+            examination.examined("old logs and stores", copies.iter().map(|copy| old_copy(&node, copy)))
+        }
+        Err(error) => examination.not_examined("old logs and stores", error.to_string()),
     }
     examination.examined("the sidecar", sidecar(&node, dir, &examined));
     let what = "whether sidecar, store and log are from the same time";
@@ -105,6 +114,17 @@ fn data_groups(node: &str, examined: &DataDirReport) -> Vec<Finding> {
 fn damaged_files(node: &str, examined: &DataDirReport) -> impl Iterator<Item = Finding> {
     let files = examined.own.iter().flat_map(|own| &own.damaged_files);
     files.map(move |file| Finding::new(Code::FilesDamaged, node, format!("{} is damaged", file.display())))
+}
+
+fn old_copy(node: &str, OldCopy { group, path, may_be_only_copy }: &OldCopy) -> Finding {
+    let path = path.display().to_string();
+    if *may_be_only_copy {
+        let text = format!("{node} {}", only_copy_text(group.get(), &path));
+        Finding::new(Code::OnlyCopyKept, node, text)
+            .with_try("delete nothing; repair the disk, and start the node")
+    } else {
+        replaced_store(node, &path)
+    }
 }
 
 fn store_finding(node: &str, problem: &StoreProblem) -> Option<Finding> {

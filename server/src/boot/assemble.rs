@@ -1,18 +1,19 @@
 //! Creates the parts of a node and connects them.
 
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, OnceLock};
 
-use elastickv_consensus::{GroupHandle, GroupWaitReason, NodeKeys, PreparedGroup};
+use elastickv_consensus::{GroupHandle, GroupWaitReason, NodeKeys};
 use elastickv_datadir::EncryptedFiles;
 use elastickv_engine::StoreCaches;
 use elastickv_lifecycle::NodeRewrite;
 use elastickv_ranges::Balancer;
 use elastickv_store::{Groups, Store, StoreParts};
+use elastickv_sys::files::{Files, SharedFiles};
 use elastickv_sys::latency::Stopwatch;
-use elastickv_sys::random::SystemRandom;
+use elastickv_sys::random::{SharedRandom, SystemRandom};
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::task::in_place;
+use elastickv_sys::watched_files::WatchedFiles;
 use elastickv_txn::ReadPool;
 use elastickv_types::{GroupId, StoreId};
 use parking_lot::Mutex;
@@ -25,7 +26,7 @@ use crate::environment::{Environment, RealMachine};
 use crate::exit::StopReason;
 use crate::hosting::ballast::Ballast;
 use crate::hosting::disk_space::DiskSpaceMonitor;
-use crate::hosting::{GroupOpener, Hosting, ReplicaServices};
+use crate::hosting::{FoundFiles, GroupOpener, Hosting, OpenedReplica, ReplicaServices, Retries};
 use crate::identity::LocalIdentity;
 use crate::keys::{FileKeyManager, KekSettings, KeyManager};
 use crate::logging::LogLimit;
@@ -36,63 +37,105 @@ use crate::quotas::QuotaAccounting;
 use crate::recorder::MetricsRecorder;
 use crate::refusal;
 
-/// The delay between attempts to open the group while the disk is full.
-const DISK_FULL_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// How often to check what a starting group is waiting for.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
-
 /// The lock is held until the process ends, because background threads may write to the directory until then.
-pub fn lock_data_dir(config: &Config) -> Result<Environment, StopReason> {
+pub(crate) async fn lock_data_dir(config: &Config, startup: &Startup) -> Result<Environment, StopReason> {
     let unusable = |error| refusal::data_dir(&config.data_dir, &error);
     let files = config.testing.files().map_err(unusable)?;
-    std::mem::forget(checks::lock(&files, &config.data_dir)?);
+    let clock = config.testing.clock();
     config.testing.activate().map_err(unusable)?;
-    Ok(Environment {
-        files,
-        clock: config.testing.clock(),
-        random: SystemRandom::shared(),
-        machine: Arc::new(RealMachine),
-    })
+    // Here, most failed calls mean a wrong path or owner. So the layer sees none of them, and the error decides.
+    let mut retries = Retries::new(&WatchedFiles::new(files.clone(), clock.clone()));
+    while let Err(stop) = in_place(|| checks::lock(&files, &config.data_dir)).map(std::mem::forget) {
+        startup.wait_for_retry(&mut retries, stop).await?;
+    }
+    Ok(Environment { files, clock, random: SystemRandom::shared(), machine: Arc::new(RealMachine) })
 }
 
-/// An opened group, and the keys that were prepared for it.
-type OpenedGroup = (PreparedGroup, Option<StartedKeys>);
+/// Repeats a step of the start while its errors may pass.
+async fn retry<T>(
+    startup: &Startup,
+    disk: &WatchedFiles,
+    step: impl Fn() -> Result<T, StopReason>,
+) -> Result<T, StopReason> {
+    let mut retries = Retries::new(disk);
+    loop {
+        let confirmed = disk.confirm_reads(&startup.config.data_dir);
+        match in_place(&step) {
+            Ok(done) => return Ok(done),
+            Err(stop) => {
+                drop(confirmed);
+                startup.wait_for_retry(&mut retries, stop).await?;
+            }
+        }
+    }
+}
+
+/// What the attempts to start the control group have done already. A process does each of these once.
+#[derive(Default)]
+struct StartedOnce {
+    keys: OnceCell<Option<StartedKeys>>,
+    key_manager: OnceLock<KeyManager>,
+    registration: OnceCell<()>,
+}
 
 impl BootContext<'_> {
-    /// Opens the group. Retries while the disk is full.
-    async fn open_group(&self) -> Result<OpenedGroup, StopReason> {
-        let keys = OnceCell::new();
+    async fn start_group(&self, once: &StartedOnce) -> Result<GroupHandle, StopReason> {
+        let mut retries = Retries::new(&self.opener.disk);
         loop {
-            match self.try_open_group(&keys).await {
-                Err(stop) if stop.name == refusal::DISK_FULL => {}
-                result => return result,
+            match self.try_start_group(once).await {
+                Ok(Some(group)) => return Ok(group),
+                Ok(None) => {}
+                Err(stop) => self.startup.wait_for_retry(&mut retries, stop).await?,
             }
-            self.startup.set_waiting(Some(GroupWaitReason::DiskSpace));
-            tokio::time::sleep(DISK_FULL_RETRY_DELAY).await;
         }
+    }
+
+    /// Returns `None` if the store has been exchanged, so that the group must be opened again.
+    async fn try_start_group(&self, once: &StartedOnce) -> Result<Option<GroupHandle>, StopReason> {
+        let opened = self.open_group(&once.keys).await?;
+        if let Some(Some(keys)) = once.keys.get() {
+            let manager = once.key_manager.get_or_init(|| self.start_key_manager(keys));
+            let rebuilds = keys.rebuilds && !SafetyRule::MembersBeforeRebuild.is_disabled();
+            let register = || {
+                self.startup.set_waiting(rebuilds.then_some(GroupWaitReason::Majority));
+                manager.writers.register_before_start(opened.group.last_log(), rebuilds)
+            };
+            once.registration.get_or_try_init(register).await?;
+        }
+        self.opener.start(opened, |reason| self.startup.set_waiting(reason)).await
     }
 
     /// Opens the store and the log, prepares the keys, and opens the group. A retry reuses the prepared keys. If one
     /// step fails, everything that was opened is closed again.
-    async fn try_open_group(&self, keys: &OnceCell<Option<StartedKeys>>) -> Result<OpenedGroup, StopReason> {
+    async fn open_group(&self, keys: &OnceCell<Option<StartedKeys>>) -> Result<OpenedReplica, StopReason> {
         let (opener, group) = (self.opener, GroupId::CONTROL);
+        let _confirmed = self.files.confirm_reads(&self.config.data_dir);
         let unwrapped = if keys.initialized() { None } else { self.unlock_files().await? };
+        in_place(|| checks::check_has_data(self.files, &self.config.data_dir, self.identity))?;
         in_place(|| checks::probe_file_system(self.files, &self.config.data_dir))?;
-        let engine = in_place(|| opener.open_store(group))?;
-        in_place(|| checks::check_cluster_version(&*engine))?;
+        let store = in_place(|| opener.open_store(group))?;
+        in_place(|| checks::check_cluster_version(&*store.engine))?;
         let report_wait = || self.startup.set_waiting(Some(GroupWaitReason::LogEntries));
-        let (log, log_damage) = opener.open_log(group, &engine, report_wait).await?;
+        let (log, log_damage) = opener.open_log(group, &store, report_wait).await?;
         if log_damage.is_some() {
             self.startup.set_waiting(None);
         }
-        let engine = in_place(|| opener.rebuild_if_only_copy(group, engine, &log))?;
+        let store = in_place(|| opener.rebuild_if_only_copy(group, store, &log))?;
         let dir = opener.dir(group);
-        let key_startup = KeyStartup { context: self, group_dir: &dir, engine: &engine, log: &log };
-        let keys = keys.get_or_try_init(|| key_startup.start(unwrapped)).await?.clone();
-        Ok((
-            in_place(|| opener.prepare(group, engine, log, log_damage, self.node_keys(keys.as_ref())))?,
-            keys,
-        ))
+        let key_startup = KeyStartup { context: self, group_dir: &dir, engine: &store.engine, log: &log };
+        let keys = keys.get_or_try_init(|| key_startup.start(unwrapped)).await?;
+        in_place(|| opener.prepare(group, store, log, log_damage, self.node_keys(keys.as_ref())))
+    }
+
+    fn start_key_manager(&self, keys: &StartedKeys) -> KeyManager {
+        let StartedKeys { store, keks, members, control, .. } = keys.clone();
+        let startup = self.startup;
+        startup.set_start_info(StartInfo { token: store.load_token(), control, members: members.clone() });
+        let file_keys = self.opener.file_keys.clone();
+        let manager =
+            KeyManager::start(store, file_keys, keks, self.peers.clone(), members, &startup.supervisor);
+        startup.set_keys(&manager);
+        manager
     }
 
     fn node_keys(&self, keys: Option<&StartedKeys>) -> NodeKeys {
@@ -104,18 +147,20 @@ impl BootContext<'_> {
     }
 }
 
-/// Starts the group. The group first applies the log entries that are missing in its store. If the disk is full, the
-/// group waits.
-async fn start(prepared: PreparedGroup, startup: &Startup) -> Result<GroupHandle, StopReason> {
-    let progress = prepared.progress();
-    let mut started = std::pin::pin!(prepared.start());
-    loop {
-        if let Ok(group) = tokio::time::timeout(POLL_INTERVAL, &mut started).await {
-            startup.set_waiting(None);
-            return Ok(group?);
-        }
-        startup.set_waiting(progress.waiting());
+/// The first checks of the data directory. Creates the identity of a new node.
+fn load_identity(
+    startup: &Startup,
+    files: &SharedFiles,
+    random: &SharedRandom,
+) -> Result<LocalIdentity, StopReason> {
+    let config = &startup.config;
+    let new_store_id = || StoreId::from_random(random.bytes16());
+    let identity = LocalIdentity::load(files, &config.data_dir, &config.node_name, new_store_id)?;
+    checks::check_cluster_name(config, &identity)?;
+    if let Some(certificates) = startup.authorizer.certificates() {
+        checks::check_certificate(config, &identity, certificates.me())?;
     }
+    Ok(identity)
 }
 
 /// Creates a node with a running group.
@@ -126,15 +171,13 @@ pub(crate) async fn assemble(
     let Environment { files, clock, random, machine } = environment.clone();
     let config = startup.config.clone();
     let dir = config.data_dir.clone();
+    let unusable = |error| refusal::data_dir(&dir, &error);
+    let disk = WatchedFiles::new(files, clock.clone());
+    let files: SharedFiles = Arc::new(disk.clone());
     let ballast = Ballast::new(files.clone(), &dir, config.storage_reserve);
-    ballast.drop_if_disk_is_full().map_err(|error| refusal::data_dir(&dir, &error))?;
-    let new_store_id = || StoreId::from_random(random.bytes16());
-    let identity = Arc::new(LocalIdentity::load(&files, &dir, &config.node_name, new_store_id)?);
-    checks::check_cluster_name(&config, &identity)?;
-    if let Some(certificates) = startup.authorizer.certificates() {
-        checks::check_certificate(&config, &identity, certificates.me())?;
-    }
-    checks::check_has_data(&files, &dir, &identity)?;
+    retry(&startup, &disk, || ballast.drop_if_disk_is_full().map_err(unusable)).await?;
+    let identity = Arc::new(retry(&startup, &disk, || load_identity(&startup, &files, &random)).await?);
+
     config.encryption.check()?;
     let metrics = Arc::new(MetricsRecorder::new(clock.clone(), config.slow_request));
     let keks = KekSettings::load(&config, &random, metrics.clone())?;
@@ -142,11 +185,11 @@ pub(crate) async fn assemble(
         startup.supervisor.start("KEK settings", keks.reload_regularly());
     }
     startup.set_identity(&identity, config.encryption.enabled);
-    let space = DiskSpaceMonitor::new(files.clone(), dir.clone(), config.storage_reserve)
-        .map_err(|error| refusal::data_dir(&dir, &error))?;
-    let file_keys = FileKeyManager::load(files.clone(), &dir, identity.clone())
-        .map_err(|error| refusal::data_dir(&dir, &error))?;
-    let file_keys = Arc::new(file_keys);
+    let monitor =
+        || DiskSpaceMonitor::new(files.clone(), dir.clone(), config.storage_reserve).map_err(unusable);
+    let space = retry(&startup, &disk, monitor).await?;
+    let file_keys = Arc::new(FileKeyManager::new(files.clone(), &dir, identity.clone()));
+
     let files =
         EncryptedFiles::shared(files, &dir, identity.store_id(), file_keys.keys.clone(), random.clone());
     let peers = Arc::new(Peers {
@@ -169,10 +212,11 @@ pub(crate) async fn assemble(
     let opener = GroupOpener {
         config: config.clone(),
         environment: Environment { files: files.clone(), ..environment.clone() },
-        file_keys: file_keys.clone(),
+        disk: disk.clone(),
+        file_keys,
         peers: peers.clone(),
         stopwatch: Stopwatch::new(clock.clone(), metrics.stages.clone()),
-        caches: StoreCaches::new(config.memory.block_cache, config.memory.row_cache),
+        caches: StoreCaches::new(config.memory.block_cache, config.memory.row_cache), replaced: Mutex::default(),
     };
     let context = BootContext {
         config: &config,
@@ -184,25 +228,11 @@ pub(crate) async fn assemble(
         keks: keks.as_ref(),
         startup: &startup,
     };
-    let (group, started_keys) = context.open_group().await?;
-    let node_keys = context.node_keys(started_keys.as_ref());
-    let mut keys = None;
-    if let Some(StartedKeys { store, keks, members, control, rebuilds }) = started_keys {
-        startup.set_start_info(StartInfo { token: store.load_token(), control, members: members.clone() });
-        let rebuilds = rebuilds && !SafetyRule::MembersBeforeRebuild.is_disabled();
-        let keys = keys.insert(KeyManager::start(
-            store,
-            file_keys,
-            keks,
-            peers.clone(),
-            members,
-            &startup.supervisor,
-        ));
-        startup.set_keys(keys);
-        startup.set_waiting(rebuilds.then_some(GroupWaitReason::Majority));
-        keys.writers.register_before_start(group.last_log(), rebuilds).await?;
-    }
-    let group = start(group, &startup).await?;
+    let once = StartedOnce::default();
+    let group = context.start_group(&once).await?;
+    let node_keys = context.node_keys(once.keys.get().and_then(Option::as_ref));
+    let keys = once.key_manager.into_inner();
+
     peers.control.get_or_init(|| Arc::downgrade(group.replica()));
     if let Some(keys) = &keys {
         keys.follow(&group);
@@ -237,8 +267,9 @@ pub(crate) async fn assemble(
         request_timeout: config.request_timeout,
         retention: config.gc_retention,
     });
-    let hosting = Hosting::start(store.clone(), opener, node_keys, services);
-    let hosting = hosting.map_err(|error| refusal::data_dir(&dir, &error))?;
+    let found = retry(&startup, &disk, || FoundFiles::read(&opener, &node_keys).map_err(unusable)).await?;
+    let hosting = Hosting::start(store.clone(), opener, node_keys, services, found);
+
     space.start(&hosting, ballast);
     let balancer_host = BalancerHost {
         zone: config.locality.clone().unwrap_or_default(),

@@ -97,7 +97,7 @@ fn get_or_create_cluster(node: &Node) -> Result<ClusterIdentity, StopReason> {
     let name = name.ok_or_else(|| StopReason::usage("creating a cluster requires --cluster-name"))?;
     let cluster = ClusterIdentity { id: ClusterId::from_random(node.random.bytes16()), name };
     node.identity.join(&cluster, None, &RequiredSnapshots::new()).map_err(|error| {
-        StopReason::refused("IdentityUnreadable", error, "check the data directory, then start again")
+        StopReason::fault("IdentityUnreadable", error, "check the data directory, then start again")
     })?;
     Ok(cluster)
 }

@@ -6,7 +6,7 @@ use elastickv_consensus::OpenGroupError;
 use elastickv_datadir::LockError;
 use elastickv_engine::Engine;
 use elastickv_fsm::{SupportedVersions, read_cluster_version};
-use elastickv_sys::files::{FileLock, SharedFiles};
+use elastickv_sys::files::{FileLock, SharedFiles, is_outage};
 use elastickv_sys::{atomic_file, private_files};
 use elastickv_tls::NodeUri;
 use elastickv_types::GroupId;
@@ -23,10 +23,12 @@ pub fn lock(files: &SharedFiles, dir: &Path) -> Result<FileLock, StopReason> {
     let unusable = |error: std::io::Error| {
         let what = format!("cannot use the data directory {}: {error}", dir.display());
         let remedy = "check that it exists, belongs to this user and is on a writable file system";
-        StopReason::refused("DataDirUnusable", what, remedy)
+        let stop = StopReason::refused("DataDirUnusable", what, remedy);
+        if is_outage(&error) { stop.temporary() } else { stop }
     };
     elastickv_datadir::check_format(&**files, dir)?;
-    files.create_dir_all(dir).map_err(unusable)?;
+    // If an existing directory cannot be examined, the error says only that it exists.
+    files.create_dir_all(dir).or_else(|error| files.exists(dir).and(Err(error))).map_err(unusable)?;
     restrict_access(dir)?;
     elastickv_datadir::lock(&**files, dir).map_err(|error| match error {
         LockError::Io { error, .. } => unusable(error),
@@ -45,7 +47,8 @@ fn restrict_access(dir: &Path) -> Result<(), StopReason> {
             "other users have access to the data directory {dir}, and its mode cannot be changed: {error}"
         );
         let remedy = "run `chmod 700` on it as its owner, or set --data-dir to a new directory below it";
-        StopReason::refused("DataDirUnusable", what, remedy)
+        let stop = StopReason::refused("DataDirUnusable", what, remedy);
+        if is_outage(&error) { stop.temporary() } else { stop }
     })?;
     if let Some(mode) = previous_mode {
         let before = format!("{mode:04o}");
@@ -57,7 +60,7 @@ fn restrict_access(dir: &Path) -> Result<(), StopReason> {
 /// Checks that the file system can sync directories. Without this ability, a crash could lose acknowledged data.
 pub fn probe_file_system(files: &SharedFiles, dir: &Path) -> Result<(), StopReason> {
     let path = dir.join(PROBE);
-    atomic_file::replace(&**files, &path, b"probe").and_then(|()| files.remove(&path)).map_err(|error| {
+    atomic_file::replace(&**files, &path, b"probe").and_then(|()| files.remove_file(&path)).map_err(|error| {
         if error.kind() == std::io::ErrorKind::StorageFull {
             let text = format!("no free disk space in {}: {error}", dir.display());
             return StopReason::refused(DISK_FULL, text, "free disk space, then start again");
@@ -76,7 +79,8 @@ pub fn check_has_data(files: &SharedFiles, dir: &Path, identity: &LocalIdentity)
     let exists = |path: &Path| files.exists(path).map_err(|error| refusal::data_dir(path, &error));
     let has_data =
         exists(&elastickv_datadir::log_dir(&group))? || exists(&elastickv_datadir::state_dir(&group))?;
-    if identity.cluster().is_some() && !has_data { Err(refusal::log_lost()) } else { Ok(()) }
+    // The directory of the group may be on a volume that comes late.
+    if identity.cluster().is_some() && !has_data { Err(refusal::log_lost().temporary()) } else { Ok(()) }
 }
 
 /// Fails if this build does not support the cluster version in the store of the control group.

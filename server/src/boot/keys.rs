@@ -30,8 +30,7 @@ use elastickv_types::{GroupId, KeyId, LocalEpoch, Purpose};
 use super::BootContext;
 use super::consistency::{check_behind, check_cutovers, check_exhausted, check_short_ids};
 use crate::exit::StopReason;
-use crate::keys::KekSettings;
-use crate::keys::{KeyPeers, later_load, registration_rejected};
+use crate::keys::{KekSettings, KeyPeers, later_load, registration_rejected};
 use crate::refusal;
 
 /// How long the startup waits for objections from other members.
@@ -188,7 +187,7 @@ impl KeyStartup<'_> {
         if found.is_none()
             && let Some(evidence) = self.evidence_of_keys(stored)?
         {
-            return Err(refusal::sidecar_missing(file.path(), &evidence));
+            return Err(refusal::sidecar_missing(&**self.context.files, file.path(), &evidence));
         }
         Ok(found)
     }

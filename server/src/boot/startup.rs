@@ -13,12 +13,16 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::config::Config;
+use crate::exit::{ServerExitCode, StopReason};
+use crate::hosting::Retries;
 use crate::identity::LocalIdentity;
 use crate::keys::KeyManager;
 use crate::listener::Authorizer;
 use crate::node::{Node, NotReadyKind, NotReadyReason};
 use crate::peers::Peers;
+use crate::refusal;
 
+const WAITING_FOR_FILES: &str = "waiting for files that are unreadable or missing";
 pub const LOCKED: &str = "the data is locked, because its KEK is revoked";
 
 /// The token that identifies this process, and the stored information about other members.
@@ -51,6 +55,8 @@ pub struct Startup {
     pub waiting: Mutex<Option<GroupWaitReason>>,
     /// Why the keys of the files cannot be unwrapped.
     key_error: Mutex<Option<String>>,
+    /// The error of the last attempt to start, if it may pass.
+    disk_error: Mutex<Option<String>>,
     /// While the KEK is revoked: the answer of the KMS.
     pub locked: watch::Sender<Option<String>>,
 }
@@ -67,6 +73,7 @@ impl Startup {
             starting: Mutex::default(),
             waiting: Mutex::default(),
             key_error: Mutex::default(),
+            disk_error: Mutex::default(),
             locked: watch::Sender::default(),
         }
     }
@@ -125,6 +132,27 @@ impl Startup {
         }
     }
 
+    /// Returns the error if it is final. Otherwise returns when the next attempt may begin.
+    pub(crate) async fn wait_for_retry(
+        &self,
+        retries: &mut Retries,
+        stop: StopReason,
+    ) -> Result<(), StopReason> {
+        let is_repeated = retries.is_repeated(&stop);
+        if !retries.may_pass(&stop) {
+            return if is_repeated || stop.exit != ServerExitCode::Refused { Err(stop) } else { Ok(()) };
+        }
+        let is_full = stop.name == refusal::DISK_FULL;
+        self.waiting.lock().take_if(|_| !is_full);
+        if is_full {
+            self.set_waiting(Some(GroupWaitReason::DiskSpace));
+        } else if self.disk_error.lock().replace(stop.to_string()) != Some(stop.to_string()) {
+            tracing::error!(error = %stop, "startup is {WAITING_FOR_FILES}; it tries again until they can be used");
+        }
+        retries.pause(&stop).await;
+        Ok(())
+    }
+
     pub fn set_locked(&self, cause: Option<String>) {
         match (self.locked.send_replace(cause.clone()), cause) {
             (None, Some(cause)) => {
@@ -157,7 +185,11 @@ impl Startup {
                     }
                     _ => NotReadyReason::waiting(what, keys),
                 });
-                std::iter::once(NotReadyReason::starting()).chain(waiting).collect()
+                let retrying = self.disk_error.lock().as_ref().map(|error| {
+                    let cause = if is_authenticated { format!(": {error}") } else { String::new() };
+                    NotReadyReason::new(NotReadyKind::Waiting, format!("{WAITING_FOR_FILES}{cause}"))
+                });
+                std::iter::once(NotReadyReason::starting()).chain(waiting.or(retrying)).collect()
             }
         }
     }

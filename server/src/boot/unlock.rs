@@ -62,7 +62,8 @@ impl BootContext<'_> {
     /// Waits until the keys of the files are unwrapped, and returns them. Returns `None` if no file is encrypted.
     pub(super) async fn unlock_files(&self) -> Result<Option<Vec<KeyMaterial>>, StopReason> {
         let dir = &self.config.data_dir;
-        let hints = self.opener.file_keys.hints();
+        let hints = in_place(|| self.opener.file_keys.read_hints())
+            .map_err(|error| refusal::data_dir(dir, &error))?;
         if hints.is_none() && !self.identity.has_encrypted_files() {
             return Ok(None);
         }
@@ -79,7 +80,7 @@ impl BootContext<'_> {
         let file = self.sidecar_file();
         let found = in_place(|| file.load())?;
         let sidecar = found.as_ref().map(DurableSidecar::sidecar);
-        let missing = || refusal::sidecar_missing(file.path(), EVIDENCE);
+        let missing = || refusal::sidecar_missing(&**self.files, file.path(), EVIDENCE);
         if sidecar.is_none() && hints.sidecar.is_some() {
             return Err(missing());
         }

@@ -39,7 +39,7 @@ impl Ballast {
         let path = self.dir.join(FILE);
         if self.files.space(&self.dir)?.free < self.bytes && self.files.exists(&path)? {
             tracing::warn!(file = %path.display(), "the disk is full; deleting the ballast in order to start");
-            self.files.remove(&path)?;
+            self.files.remove_file(&path)?;
         }
         Ok(())
     }

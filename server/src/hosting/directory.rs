@@ -66,7 +66,7 @@ impl ReplicaDirectory {
         let mut list =
             vec![SmallFile::Fixed { path: self.path.join(ID_FILE), bytes: encode(self.group, id) }];
         for mark in [self.lead_mark.clone(), log_load_mark_path(&self.path)] {
-            list.extend(SmallFile::fixed(&*self.files, mark)?);
+            list.extend(SmallFile::load_mark(&self.files, mark)?);
         }
         Ok(list)
     }

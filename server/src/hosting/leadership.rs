@@ -19,7 +19,7 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use super::Hosting;
+use super::{HostedReplica, Hosting};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// A voter that does not report its obstacles within this time is not chosen.
@@ -36,8 +36,8 @@ pub enum LeadershipObstacle {
     FailedWriter,
     #[display("its disk is slow")]
     SlowDisk,
-    #[display("one of its stores is damaged beyond repair")]
-    BrokenStore,
+    #[display("it cannot read some of its files")]
+    FailingReads,
     #[display("its disk is full")]
     FullDisk,
     #[display("it does not know the cluster's time")]
@@ -53,7 +53,7 @@ impl LeadershipObstacle {
             Self::WrongClock
             | Self::FailedWriter
             | Self::SlowDisk
-            | Self::BrokenStore
+            | Self::FailingReads
             | Self::FullDisk
             | Self::UnknownTime => false,
             Self::Draining => true,
@@ -107,9 +107,12 @@ impl Hosting {
         loop {
             let is_slow = self.slow_sync().is_some() && !SafetyRule::SlowDiskStepDown.is_disabled();
             self.set_obstacle(LeadershipObstacle::SlowDisk, is_slow);
-            let is_broken =
-                self.replicas().iter().any(|hosted| hosted.handle().replica().damaged_files().has_lost_keys);
-            self.set_obstacle(LeadershipObstacle::BrokenStore, is_broken);
+            let has_lost_keys =
+                |hosted: &Arc<HostedReplica>| hosted.handle().replica().damaged_files().has_lost_keys;
+            let cannot_read = self.read_problem().is_some() || self.replicas().iter().any(has_lost_keys);
+            let steps_down = cannot_read && !SafetyRule::FailingReadsStepDown.is_disabled();
+            self.set_obstacle(LeadershipObstacle::FailingReads, steps_down);
+
             periodic::sleep(CHECK_INTERVAL).await;
         }
     }
@@ -137,7 +140,11 @@ impl Hosting {
             // answers first. Otherwise, they would repeat the harmful request on the next leader.
             if matches!(
                 self.obstacle(),
-                Some(LeadershipObstacle::SlowDisk | LeadershipObstacle::FailedWriter)
+                Some(
+                    LeadershipObstacle::SlowDisk
+                        | LeadershipObstacle::FailingReads
+                        | LeadershipObstacle::FailedWriter
+                )
             ) {
                 tokio::time::sleep(2 * CHECK_INTERVAL).await;
             }

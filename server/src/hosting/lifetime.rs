@@ -23,15 +23,17 @@ use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::task::in_place;
 use elastickv_sys::worker::WorkerError;
 use elastickv_types::{GroupId, LoadToken, LogIndex, ReplicaId};
+use tokio::time::Instant;
 
 use super::directory::ReplicaDirectory;
 use super::founding::is_founder;
 use super::small_files::SmallFiles;
-use super::{HostedReplica, Hosting, ReplicaProblem, ReplicaSlot};
+use super::{HostedReplica, Hosting, ReplicaProblem, ReplicaSlot, Retries};
 use crate::exit::{REJOIN, StopReason};
 use crate::refusal;
 
-const DISK_FULL_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// After this time, the balancer may replace a replica whose error may still pass. That needs a majority without it.
+const FAILING_TIME: Duration = Duration::from_secs(30);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// The first attempts often fail, because a request still uses the store.
 const DELETE_ATTEMPTS_PER_ROUND: u64 = 200;
@@ -61,24 +63,39 @@ impl Hosting {
 
     async fn open_and_run(&self, dir: &ReplicaDirectory, id: ReplicaId) -> Infallible {
         let group = dir.group;
-        let reason = loop {
-            match self.open(dir, id).await {
-                Ok((handle, small_files)) => {
-                    break self.run_until_lost(dir, self.publish(handle, id, small_files), id).await;
-                }
-                Err(error) if error.name == refusal::DISK_FULL => {
-                    tokio::time::sleep(DISK_FULL_RETRY_DELAY).await
-                }
-                Err(error) => break error.what,
+        let began = Instant::now();
+        let mut retries = Retries::new(&self.opener.disk);
+        let mut last_error = String::new();
+        let (handle, small_files) = loop {
+            let error = match self.open(dir, id).await {
+                Ok(Some(opened)) => break opened,
+                Ok(None) => continue,
+                Err(error) => error,
+            };
+            let is_waiting = retries.may_pass(&error) && began.elapsed() < FAILING_TIME;
+            if !is_waiting && error.name != refusal::DISK_FULL {
+                self.set_failed(ReplicaProblem { group, replica: id, reason: error.what.clone() });
+            } else if error.what != last_error {
+                tracing::warn!(%group, error = error.what, "cannot open a replica yet");
             }
+            retries.pause(&error).await;
+            last_error = error.what;
         };
-        tracing::error!(
-            %group, reason,
-            "cannot use a replica; the balancer will replace it if the group has a majority. Otherwise, put the \
-             current directory back or run `elastickv-admin cluster recover --dry-run`"
-        );
-        self.slots.lock().insert(group, ReplicaSlot::Failed(ReplicaProblem { group, replica: id, reason }));
+        let reason = self.run_until_lost(dir, self.publish(handle, id, small_files), id).await;
+        self.set_failed(ReplicaProblem { group, replica: id, reason });
         pending().await
+    }
+
+    fn set_failed(&self, problem: ReplicaProblem) {
+        let ReplicaProblem { group, reason, .. } = problem.clone();
+        let before = self.slots.lock().insert(group, ReplicaSlot::Failed(problem));
+        if !matches!(before, Some(ReplicaSlot::Failed(known)) if known.reason == reason) {
+            tracing::error!(
+                %group, reason,
+                "cannot use a replica; the balancer will replace it if the group has a majority. Otherwise, put the \
+                 current directory back or run `elastickv-admin cluster recover --dry-run`"
+            );
+        }
     }
 
     /// Runs a replica, and stops it for good if it has lost acknowledged entries. Returns the problem.
@@ -115,11 +132,13 @@ impl Hosting {
         Err(StopReason::refused("DataDirRolledBack", what, REJOIN))
     }
 
+    /// Returns `None` if the store has been exchanged, so that the replica must be opened again.
     async fn open(
         &self,
         dir: &ReplicaDirectory,
         id: ReplicaId,
-    ) -> Result<(GroupHandle, SmallFiles), StopReason> {
+    ) -> Result<Option<(GroupHandle, SmallFiles)>, StopReason> {
+        let confirmed = self.opener.environment.files.confirm_reads(&dir.path);
         let (group, unusable) = (dir.group, |error| refusal::replica_dir(&dir.path, &error));
         if !dir.exists().map_err(unusable)? {
             self.require_joining(dir, id, "is missing").await?;
@@ -131,23 +150,26 @@ impl Hosting {
         }
         self.renew_load_marks(dir)?;
         let small_files = in_place(|| dir.small_files(id)).map_err(unusable)?;
-        let engine = in_place(|| self.opener.open_store(group))?;
-        let (log, log_damage) = self.opener.open_log(group, &engine, || {}).await?;
+        let store = in_place(|| self.opener.open_store(group))?;
+        let (log, log_damage) = self.opener.open_log(group, &store, || {}).await?;
         let is_empty = log.last_id().is_none();
         if is_empty {
             self.require_joining(dir, id, "has no log entries").await?;
         }
-        let engine = in_place(|| self.opener.rebuild_if_only_copy(group, engine, &log))?;
+        let store = in_place(|| self.opener.rebuild_if_only_copy(group, store, &log))?;
         self.opener.peers.replica_stores.lock().insert(group, replica_store_id(group, id));
-        let handle = in_place(|| self.opener.prepare(group, engine, log, log_damage, self.keys.clone()))?
-            .start()
-            .await?;
+        let opened = in_place(|| self.opener.prepare(group, store, log, log_damage, self.keys.clone()))?;
+        drop(confirmed);
+        let Some(handle) = self.opener.start(opened, |_| {}).await? else { return Ok(None) };
         let catalog = self.store.groups().catalog();
         if is_empty && !catalog.groups.get(&group).is_some_and(|listed| is_founder(listed, id)) {
             handle.require_snapshot(LogIndex::new(1));
         }
         tracing::info!(%group, replica = %id, "opened a replica");
-        Ok((handle, SmallFiles::new(self.opener.environment.files.clone(), small_files)))
+        Ok(Some((
+            handle,
+            SmallFiles::new(self.opener.environment.files.clone(), dir.path.clone(), small_files),
+        )))
     }
 
     async fn require_joining(

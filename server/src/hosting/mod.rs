@@ -13,7 +13,9 @@ mod held_versions;
 mod leadership;
 mod lifetime;
 mod opener;
+mod reads;
 mod replica;
+mod retries;
 mod scrub;
 mod slow_disk;
 mod small_files;
@@ -25,7 +27,6 @@ use std::time::Duration;
 
 use elastickv_consensus::{GroupError, GroupHandle, LeaderTransferError, NodeKeys};
 use elastickv_store::Store;
-use elastickv_sys::task;
 use elastickv_types::{FullNodeId, GroupId, ReplicaId};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
@@ -33,9 +34,11 @@ use tokio::sync::{Notify, OnceCell};
 
 use crate::peers::copies::CopyData;
 
+use elastickv_datadir::OldCopy;
 pub use leadership::LeadershipObstacle;
-pub use opener::GroupOpener;
+pub use opener::{GroupOpener, OpenedReplica};
 pub use replica::{HostedReplica, ReplicaServices};
+pub use retries::Retries;
 use small_files::{SmallFile, SmallFiles};
 use time_sync::TimeSync;
 
@@ -76,6 +79,28 @@ pub struct Hosting {
     comparison_pacing: Arc<tokio::sync::Mutex<()>>,
     /// The time of a sync, while the disks of other members are much faster.
     slower_than_others: Mutex<Option<Duration>>,
+    old_copies: Mutex<Vec<OldCopy>>,
+}
+
+/// What [`Hosting::start`] needs from the disk.
+#[derive(Debug)]
+pub struct FoundFiles {
+    data_groups: Vec<GroupId>,
+    small_files: Vec<SmallFile>,
+}
+
+impl FoundFiles {
+    pub fn read(opener: &GroupOpener, keys: &NodeKeys) -> std::io::Result<Self> {
+        let files = &opener.environment.files;
+        let mut small_files = vec![SmallFile::Identity(opener.peers.identity.clone())];
+        if let Some(keys) = keys.store() {
+            let mark = elastickv_datadir::log_load_mark_path(&opener.dir(GroupId::CONTROL));
+            small_files.extend(SmallFile::load_mark(files, mark)?);
+            small_files.push(SmallFile::Sidecar(keys.clone()));
+            small_files.push(SmallFile::KeyHints(opener.file_keys.clone()));
+        }
+        Ok(Self { data_groups: directory::clean_and_list(&**files, &opener.config.data_dir)?, small_files })
+    }
 }
 
 impl Hosting {
@@ -85,22 +110,17 @@ impl Hosting {
         opener: GroupOpener,
         keys: NodeKeys,
         services: ReplicaServices,
-    ) -> std::io::Result<Arc<Self>> {
-        let existing = task::in_place(|| {
-            directory::clean_and_list(&*opener.environment.files, &opener.config.data_dir)
-        })?;
+        found: FoundFiles,
+    ) -> Arc<Self> {
         store.register(Arc::new(catalog::CommittedIndex));
         store.register(Arc::new(CopyData));
         store.register(Arc::new(slow_disk::LatestSync));
-        let files = &opener.environment.files;
-        let mut small_files = vec![SmallFile::Identity(opener.peers.identity.clone())];
-        if let Some(keys) = keys.store() {
-            let mark = elastickv_datadir::log_load_mark_path(&opener.dir(GroupId::CONTROL));
-            small_files.extend(task::in_place(|| SmallFile::fixed(&**files, mark))?);
-            small_files.push(SmallFile::Sidecar(keys.clone()));
-            small_files.push(SmallFile::KeyHints(opener.file_keys.clone()));
-        }
-        let small_files = SmallFiles::new(files.clone(), small_files);
+        let small_files = SmallFiles::new(
+            opener.environment.files.clone(),
+            opener.dir(GroupId::CONTROL),
+            found.small_files,
+        );
+
         let hosting = Arc::new(Self {
             control: services.replica(&store, None, store.groups().control().clone(), small_files),
             time: TimeSync::new(store.clone(), services.clock.clone(), opener.config.dev_dir.is_some()),
@@ -112,11 +132,12 @@ impl Hosting {
             catching_up: Mutex::default(),
             comparison_pacing: Arc::default(),
             slower_than_others: Mutex::default(),
+            old_copies: Mutex::default(),
             slot_freed: Notify::new(),
             obstacles: Arc::default(),
             catalog_confirmed: OnceCell::new(),
         });
-        existing.into_iter().for_each(|group| hosting.ensure_task(group));
+        found.data_groups.into_iter().for_each(|group| hosting.ensure_task(group));
         hosting.store.register(hosting.obstacles.clone());
         let supervisor = hosting.store.supervisor();
         supervisor.start("catalog", hosting.clone().follow_catalog());
@@ -125,10 +146,11 @@ impl Hosting {
         supervisor.start("control group", hosting.clone().report_control_fault());
         supervisor.start("scrub", hosting.clone().scrub());
         supervisor.start("disk problems", hosting.clone().follow_disk_problems());
+        supervisor.start("failed reads", hosting.clone().follow_reads());
         supervisor.start("disk comparison", hosting.clone().compare_disks());
         hosting.start_comparisons(hosting.control.handle());
         hosting.time.start(&hosting);
-        Ok(hosting)
+        hosting
     }
 
     async fn follow_catalog(self: Arc<Self>) {

@@ -2,17 +2,24 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
+use std::collections::BTreeSet;
 
 use elastickv_consensus::{
-    GroupConfig, GroupParts, NodeKeys, OpenedLog, PreparedGroup, SharedTransport, StoredGroup,
+    GroupConfig, GroupHandle, GroupParts, GroupWaitReason, NodeKeys, OpenGroupError, OpenedLog,
+    PreparedGroup, SharedTransport, StartProgress, StoredGroup,
 };
+use elastickv_datadir::{StoreLoadMark, log_dir, new_state_dir, set_store_aside, state_dir};
 use elastickv_engine::{EngineError, LsmEngine, LsmOptions, SharedEngine, StoreCaches};
 use elastickv_fsm::GroupKeyspaces;
 use elastickv_log::{Log, LogError, LogOptions};
-use elastickv_sys::files::SharedFiles;
+use elastickv_sys::backoff::Backoff;
 use elastickv_sys::latency::Stopwatch;
+use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::task::in_place;
+use elastickv_sys::watched_files::WatchedFiles;
 use elastickv_types::GroupId;
+use parking_lot::Mutex;
 
 use crate::config::Config;
 use crate::environment::Environment;
@@ -38,17 +45,50 @@ const LARGE_MEMTABLE_BYTES: u64 = 32 << 20;
 const TABLES_PER_RESERVE: u64 = 32;
 const TABLES_PER_DISK: u64 = 1024;
 const MIN_TABLE_BYTES: u64 = 256 << 10;
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const FIRST_READ_INTERVAL: Duration = Duration::from_millis(500);
+/// Each attempt to open a store can read hundreds of megabytes.
+const MAX_READ_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 pub struct GroupOpener {
     pub config: Config,
     /// Its file system encrypts with `file_keys`.
     pub environment: Environment,
+    /// The file system below the encryption.
+    pub disk: WatchedFiles,
     pub file_keys: Arc<FileKeyManager>,
     pub peers: Arc<Peers>,
     pub stopwatch: Stopwatch,
     /// Shared by the stores of all groups.
     pub caches: StoreCaches,
+/// The groups that have not started since their store was replaced.
+pub replaced: Mutex<BTreeSet<GroupId>>,
+}
+
+#[derive(Debug)]
+pub struct OpenedStore {
+    pub engine: SharedEngine,
+    is_replacement: bool,
+}
+
+impl OpenedStore {
+    fn refusal(&self, error: OpenGroupError) -> StopReason {
+        let lacks_directory = matches!(&error, OpenGroupError::Log(LogError::SegmentMissing { path }) if path.extension().is_none());
+        if self.is_replacement || lacks_directory { may_pass(error) } else { error.into() }
+    }
+}
+
+/// The files that would make the replica complete may still become readable.
+fn may_pass(error: OpenGroupError) -> StopReason {
+    StopReason::from(error).temporary()
+}
+
+#[derive(Debug)]
+pub struct OpenedReplica {
+    id: GroupId,
+    pub group: PreparedGroup,
+    is_replacement: bool,
 }
 
 impl GroupOpener {
@@ -56,16 +96,28 @@ impl GroupOpener {
         elastickv_datadir::group_dir(&self.config.data_dir, group)
     }
 
-    /// A store that cannot be opened is renamed. The group then builds a new store when it starts.
-    pub fn open_store(&self, group: GroupId) -> Result<SharedEngine, StopReason> {
-        let Self { config, environment: Environment { files, .. }, .. } = self;
-        files
-            .create_dir_all(&self.dir(group))
-            .map_err(|error| refusal::data_dir(&config.data_dir, &error))?;
-        let dir = elastickv_datadir::state_dir(&self.dir(group));
-        match self.open_engine(group) {
-            Err(EngineError::Unopenable { reason, .. }) => self.replace_store(group, &reason),
-            opened => opened.map_err(|error| refusal::store(&dir, &error)),
+    /// If the store cannot be opened, this returns its replacement. The old store stays where it is.
+    pub fn open_store(&self, group: GroupId) -> Result<OpenedStore, StopReason> {
+        let files = &self.environment.files;
+        let dir = self.dir(group);
+        let state = state_dir(&dir);
+        let unusable = |error| refusal::data_dir(&dir, &error);
+        files.create_dir_all(&dir).map_err(unusable)?;
+        if !files.exists(&state).map_err(unusable)? && files.exists(&log_dir(&dir)).map_err(unusable)? {
+            return self.open_replacement(group, "it is missing");
+        }
+        let opened = match self.open_engine(group, &state) {
+            // One failed read is not worth a copy of the store.
+            Err(EngineError::Unopenable { .. }) => self.open_engine(group, &state),
+            opened => opened,
+        };
+        match opened {
+            Ok(engine) => {
+                self.discard_replacement(group, &engine)?;
+                Ok(OpenedStore { engine, is_replacement: false })
+            }
+            Err(EngineError::Unopenable { reason, .. }) => self.open_replacement(group, &reason),
+            Err(error) => Err(refusal::store(&state, &error)),
         }
     }
 
@@ -73,36 +125,113 @@ impl GroupOpener {
     pub fn rebuild_if_only_copy(
         &self,
         group: GroupId,
-        engine: SharedEngine,
+        store: OpenedStore,
         log: &Log,
-    ) -> Result<SharedEngine, StopReason> {
+    ) -> Result<OpenedStore, StopReason> {
         let files = &self.environment.files;
         let dir = self.dir(group);
-        if !StoredGroup::read(group, &engine, files, &dir)
-            .is_ok_and(|stored| stored.needs_local_rebuild(&engine, log, files, &dir))
+        let needs_rebuild = |stored: StoredGroup| stored.needs_local_rebuild(&store.engine, log, files, &dir);
+        if store.is_replacement
+            || !StoredGroup::read(group, &store.engine, files, &dir).is_ok_and(needs_rebuild)
         {
-            return Ok(engine);
+            return Ok(store);
         }
-        drop(engine);
-        self.replace_store(group, "it has damaged values")
+        drop(store);
+        self.open_replacement(group, "it has damaged values")
     }
 
-    fn replace_store(&self, group: GroupId, reason: &str) -> Result<SharedEngine, StopReason> {
-        let dir = elastickv_datadir::state_dir(&self.dir(group));
-        let aside = set_aside(&self.environment.files, &self.dir(group), &dir)
-            .map_err(|error| refusal::cannot_set_aside(&dir, &error))?;
-        tracing::error!(
-            store = %dir.display(), aside = %aside.display(), reason,
-            "cannot open the store; it was set aside and is rebuilt from a snapshot and the log"
+    fn open_replacement(&self, group: GroupId, reason: &str) -> Result<OpenedStore, StopReason> {
+        let files = &*self.environment.files;
+        let dir = self.dir(group);
+        let (old, new) = (state_dir(&dir), new_state_dir(&dir));
+        let unusable = |error| refusal::store_dir(&old, &error);
+        // A disk that cannot read what it has just written would otherwise fill up with stores.
+if self.replaced.lock().contains(&group) {
+    let what = format!("cannot use the store in {}, which was just rebuilt: {reason}", old.display());
+    let remedy = "check the disk; a restart builds another store";
+    return Err(StopReason::refused("StoreUnusable", what, remedy).temporary());
+}
+tracing::error!(
+            store = %old.display(), reason,
+            "cannot use the store; it stays, and is tried again, until a new one has all its data"
         );
-        self.open_engine(group).map_err(|error| refusal::store(&dir, &error))
+        let opened = match self.open_engine(group, &new) {
+            // Without the old store, the new one may be complete already.
+            Err(EngineError::Unopenable { .. }) if files.exists(&old).map_err(unusable)? => {
+                files.remove_dir_all(&new).map_err(unusable)?;
+                self.open_engine(group, &new)
+            }
+            opened => opened,
+        };
+        let engine = opened.map_err(|error| refusal::store(&new, &error).temporary())?;
+        if SafetyRule::KeptStores.is_disabled() {
+            set_store_aside(files, &dir).map_err(unusable)?;
+        }
+        Ok(OpenedStore { engine, is_replacement: true })
     }
 
-    fn open_engine(&self, group: GroupId) -> Result<SharedEngine, EngineError> {
-        Ok(Arc::new(LsmEngine::open(
-            &elastickv_datadir::state_dir(&self.dir(group)),
-            self.store_options(group),
-        )?))
+    fn discard_replacement(&self, group: GroupId, old: &SharedEngine) -> Result<(), StopReason> {
+        let files = &*self.environment.files;
+        let new = new_state_dir(&self.dir(group));
+        let unusable = |error| refusal::store_dir(&new, &error);
+        if !files.exists(&new).map_err(unusable)? {
+            return Ok(());
+        }
+        if LsmEngine::is_in_use(files, &new).map_err(unusable)? {
+            return Err(refusal::store(&new, &EngineError::Locked { dir: new.display().to_string() }));
+        }
+        StoreLoadMark::of(old.clone()).clear().map_err(|error| refusal::store(&new, &error))?;
+        tracing::warn!(%group, "the store is readable again, so its unfinished replacement is removed");
+        files.remove_dir_all(&new).and_then(|()| files.sync_dir(&self.dir(group))).map_err(unusable)
+    }
+
+    /// Starts the group. It first applies the log entries that its store lacks, and tells `report` what it waits for.
+    /// Returns `None` if the store was a replacement. The caller must then open the group again.
+    pub(crate) async fn start(
+        &self,
+        OpenedReplica { id, group, is_replacement }: OpenedReplica,
+        report: impl Fn(Option<GroupWaitReason>),
+    ) -> Result<Option<GroupHandle>, StopReason> {
+        let progress = group.progress();
+        if !is_replacement { self.replaced.lock().remove(&id);
+ return Ok(Some(report_waits(group.start(), progress, report).await?));
+        }
+        let completed = Box::pin(group.complete_store(self.wait_for_old_store(id)));
+        let is_complete = report_waits(completed, progress, report).await.map_err(may_pass)?;
+        let files = &*self.environment.files;
+        let dir = self.dir(id);
+        let (old, new) = (state_dir(&dir), new_state_dir(&dir));
+        let unusable = |error| refusal::store_dir(&old, &error);
+        while in_place(|| LsmEngine::is_in_use(files, &new)).map_err(unusable)? {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        if is_complete {
+            let aside = in_place(|| set_store_aside(files, &dir)).map_err(unusable)?;
+            in_place(|| files.rename(&new, &old).and_then(|()| files.sync_dir(&dir))).map_err(unusable)?;
+            self.replaced.lock().insert(id);
+tracing::warn!(group = %id, ?aside, "a new store has replaced the old one, which was set aside");
+        }
+        Ok(None)
+    }
+
+    async fn wait_for_old_store(&self, group: GroupId) {
+        let files = &self.environment.files;
+        let state = state_dir(&self.dir(group));
+        let opens = || {
+            let _confirmed = files.confirm_reads(&state);
+            files.exists(&state).unwrap_or(false) && self.open_engine(group, &state).is_ok()
+        };
+        let mut backoff = Backoff::new(FIRST_READ_INTERVAL, MAX_READ_INTERVAL);
+        loop {
+            backoff.sleep().await;
+            if in_place(opens) {
+                return;
+            }
+        }
+    }
+
+    fn open_engine(&self, group: GroupId, dir: &Path) -> Result<SharedEngine, EngineError> {
+        Ok(Arc::new(LsmEngine::open(dir, self.store_options(group))?))
     }
 
     fn disk_bytes(&self) -> u64 {
@@ -113,12 +242,14 @@ impl GroupOpener {
     pub(crate) async fn open_log(
         &self,
         group: GroupId,
-        engine: &SharedEngine,
+        store: &OpenedStore,
         before_repair: impl FnOnce(),
     ) -> Result<(Log, Option<LogError>), StopReason> {
         let files = &self.environment.files;
         let config = self.group_config(group);
-        let repair = match in_place(|| OpenedLog::open(files, &self.dir(group), group, engine, &config))? {
+        let refusal = |error| store.refusal(error);
+        let opened = in_place(|| OpenedLog::open(files, &self.dir(group), group, &store.engine, &config));
+        let repair = match opened.map_err(refusal)? {
             OpenedLog::Intact(log) => return Ok((log, None)),
             OpenedLog::Damaged(repair) => repair,
         };
@@ -126,22 +257,23 @@ impl GroupOpener {
         before_repair();
         self.peers.log_repairs.lock().insert(group, Arc::downgrade(&repair));
         let transport: SharedTransport = self.peers.clone();
-        Ok((repair.run(self.config.node_name.full_id(), &transport).await?, Some(repair.damage.clone())))
+        let log = repair.run(self.config.node_name.full_id(), &transport).await.map_err(refusal)?;
+        Ok((log, Some(repair.damage.clone())))
     }
 
     pub fn prepare(
         &self,
         group: GroupId,
-        engine: SharedEngine,
+        store: OpenedStore,
         log: Log,
         log_damage: Option<LogError>,
         keys: NodeKeys,
-    ) -> Result<PreparedGroup, StopReason> {
+    ) -> Result<OpenedReplica, StopReason> {
         let prepared = PreparedGroup::open(GroupParts {
             group,
             me: self.config.node_name.full_id(),
             dir: self.dir(group),
-            engine,
+            engine: store.engine.clone(),
             log,
             keys,
             files: self.environment.files.clone(),
@@ -149,11 +281,12 @@ impl GroupOpener {
             random: self.environment.random.clone(),
             transport: self.peers.clone(),
             config: self.group_config(group),
-        })?;
+        })
+        .map_err(|error| store.refusal(error))?;
         if let Some(damage) = log_damage {
             damage.damaged_file().inspect(|file| prepared.replica().record_damage(file, &damage));
         }
-        Ok(prepared)
+        Ok(OpenedReplica { id: group, group: prepared, is_replacement: store.is_replacement })
     }
 
     fn store_options(&self, group: GroupId) -> LsmOptions {
@@ -214,11 +347,16 @@ fn size_divisor(group: GroupId) -> u64 {
     if group == GroupId::CONTROL { 1 } else { DATA_GROUP_DIVISOR }
 }
 
-fn set_aside(files: &SharedFiles, group_dir: &Path, dir: &Path) -> std::io::Result<PathBuf> {
-    let existing = files.list(group_dir)?;
-    let unused = (1..).map(|n| format!("state.aside-{n}")).find(|name| !existing.contains(name));
-    let aside = group_dir.join(unused.unwrap_or_default());
-    files.rename(dir, &aside)?;
-    files.sync_dir(group_dir)?;
-    Ok(aside)
+async fn report_waits<T>(
+    mut work: impl Future<Output = T> + Unpin,
+    progress: StartProgress,
+    report: impl Fn(Option<GroupWaitReason>),
+) -> T {
+    loop {
+        if let Ok(done) = tokio::time::timeout(POLL_INTERVAL, &mut work).await {
+            report(None);
+            return done;
+        }
+        report(progress.waiting());
+    }
 }

@@ -6,16 +6,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use elastickv_consensus::Replica;
-use elastickv_keyring::Keystore;
-use elastickv_sys::files::{Files, SharedFiles};
+use elastickv_keyring::{DataDirPart, Keystore, LoadMarkFile};
+use elastickv_sys::files::SharedFiles;
 use elastickv_sys::{small_file, task};
 use parking_lot::Mutex;
 
 use crate::identity::LocalIdentity;
 use crate::keys::FileKeyManager;
-
-/// The size limit of a load mark, and of the id of a replica.
-const MAX_FIXED_BYTES: u64 = 64;
 
 /// The owner of a file holds its lock during the check, so that the content cannot change.
 #[derive(Debug)]
@@ -31,10 +28,10 @@ pub enum SmallFile {
 }
 
 impl SmallFile {
-    /// For a file that was just verified or written. Returns `None` if it does not exist.
-    pub fn fixed(files: &dyn Files, path: PathBuf) -> io::Result<Option<Self>> {
-        let bytes = if files.exists(&path)? { Some(files.read(&path, MAX_FIXED_BYTES)?) } else { None };
-        Ok(bytes.map(|bytes| Self::Fixed { path, bytes }))
+    /// The scrub may write these bytes over both copies, so their checksum is verified. Returns `None` without a mark.
+    pub fn load_mark(files: &SharedFiles, path: PathBuf) -> io::Result<Option<Self>> {
+        let record = LoadMarkFile::at(files.clone(), path.clone()).read().map_err(io::Error::other)?;
+        Ok(record.map(|record| Self::Fixed { path, bytes: record.encode().to_vec() }))
     }
 
     fn exists(&self) -> bool {
@@ -58,6 +55,7 @@ impl SmallFile {
 #[derive(Debug)]
 pub struct SmallFiles {
     files: SharedFiles,
+    group_dir: PathBuf,
     state: Mutex<State>,
 }
 
@@ -70,7 +68,7 @@ struct State {
 }
 
 impl SmallFiles {
-    pub fn new(files: SharedFiles, list: Vec<SmallFile>) -> Self {
+    pub fn new(files: SharedFiles, group_dir: PathBuf, list: Vec<SmallFile>) -> Self {
         let mut copies = BTreeSet::new();
         for file in &list {
             // The first check repairs the other copies, and reports errors.
@@ -81,7 +79,7 @@ impl SmallFiles {
                 Ok(())
             }));
         }
-        Self { files, state: Mutex::new(State { list, is_verified: false, copies }) }
+        Self { files, group_dir, state: Mutex::new(State { list, is_verified: false, copies }) }
     }
 
     /// Whether the files need a check before the next pass of the scrub. Reads no file.
@@ -94,6 +92,11 @@ impl SmallFiles {
     pub fn verify(&self, replica: &Replica) -> io::Result<()> {
         let mut state = self.state.lock();
         let State { list, is_verified, copies } = &mut *state;
+        // The directory may return. A new one with only these files would pass for it, and invalidate its load mark.
+        if !list.is_empty() && !self.files.exists(&self.group_dir)? {
+            let text = format!("{} is missing, and the node waits for it", self.group_dir.display());
+            return Err(io::Error::new(io::ErrorKind::NotFound, text));
+        }
         let mut check = |path: &Path, bytes: &[u8]| {
             if !small_file::verify(&*self.files, path, bytes)? {
                 replica.record_damage(path, &"it was written again");

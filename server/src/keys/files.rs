@@ -65,19 +65,15 @@ fn invited_key(key: &v1::SidecarKey) -> Option<(KeyId, SidecarKey)> {
 }
 
 impl FileKeyManager {
-    pub fn load(files: SharedFiles, data_dir: &Path, identity: Arc<LocalIdentity>) -> io::Result<Self> {
-        let hints = KeyHints::read(&*files, data_dir)?;
-        Ok(Self {
-            keys: Arc::default(),
-            files,
-            data_dir: data_dir.to_owned(),
-            identity,
-            hints: Mutex::new(hints),
-        })
+    pub fn new(files: SharedFiles, data_dir: &Path, identity: Arc<LocalIdentity>) -> Self {
+        Self { keys: Arc::default(), files, data_dir: data_dir.to_owned(), identity, hints: Mutex::default() }
     }
 
-    pub fn hints(&self) -> Option<KeyHints> {
-        self.hints.lock().clone()
+    /// A start calls this before it opens any store.
+    pub fn read_hints(&self) -> io::Result<Option<KeyHints>> {
+        let hints = KeyHints::read(&*self.files, &self.data_dir)?;
+        self.hints.lock().clone_from(&hints);
+        Ok(hints)
     }
 
     /// Reads beneath the encryption, which would take each file for plaintext while it has no keys.

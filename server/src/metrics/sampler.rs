@@ -114,6 +114,7 @@ fn conditions(node: &Node) -> BTreeSet<String> {
     let mut found =
         BTreeSet::from_iter(node.reasons().iter().map(|reason| format!("reports {}", reason.kind)));
     found.extend(node.hosting.slow_sync().map(|_| "has a slow disk".to_owned()));
+    found.extend(node.hosting.read_problem().map(|_| "cannot read its files".to_owned()));
     found.extend(node.store.unreachable_members().iter().map(|name| format!("fails to reach {name}")));
     let failing = node.workers().into_iter().filter(|worker| worker.last_error.is_some());
     found.extend(failing.map(|worker| format!("has a failing worker: {}", worker.name)));

@@ -6,6 +6,7 @@ use std::time::Duration;
 use elastickv_access::CallEffect;
 use elastickv_backup::Backups;
 use elastickv_consensus::{GroupHandle, GroupStatus, Lag, LeaderTransferError, Member};
+use elastickv_datadir::OldCopy;
 use elastickv_fsm::ClusterVersion;
 use elastickv_lifecycle::{Operations, RaiseVersionError};
 use elastickv_proto::v1;
@@ -20,7 +21,6 @@ use tonic::{Code, Request, Response, Status};
 
 use super::recovery::name_rows;
 use super::{RpcResult, wire};
-use crate::build;
 use crate::config::ClusterSetup;
 use crate::convert::{self, index, millis, role};
 use crate::error_response::ErrorResponse;
@@ -29,9 +29,11 @@ use crate::hosting::{LeadershipObstacle, ReplicaProblem};
 use crate::listener::{Caller, previewed};
 use crate::logging::Logs;
 use crate::lost_rows::LostRowDeletion;
-use crate::metrics;
 use crate::node::{Node, NotReadyReason};
+use crate::{build, metrics};
 
+const LOST_KEYS: &str = "a part of its store is unreadable, and it keeps trying; if the disk works, restart the node to \
+                         replace the store";
 const LOST_RECORDS: &str = "its damaged log has lost records, which a leader must send again; if the group stays \
                             without a leader, run `elastickv-admin cluster recover --dry-run`";
 
@@ -125,7 +127,7 @@ fn group(node: &Node, group: &GroupHandle) -> v1::Group {
             .replica()
             .damaged_files()
             .has_lost_keys
-            .then(|| "its store is damaged beyond repair; restart the node to replace it".to_owned())
+            .then(|| LOST_KEYS.to_owned())
             .or(group.lost_records().map(|_| LOST_RECORDS.to_owned()))
             .or(group.copy_failure())
             .or(status.waiting.map(|reason| reason.to_string()))
@@ -212,6 +214,8 @@ pub fn describe(node: &Node) -> v1::DescribeResponse {
         lost_log_lines: crate::stderr::lost_lines(),
         control_group_is_empty: node.is_control_group_empty(),
         failed_replicas: node.hosting.problems().into_iter().map(failed_replica).collect(),
+        read_problem: node.hosting.read_problem().unwrap_or_default(),
+        old_copies: node.hosting.old_copies().into_iter().map(old_copy).collect(),
         founding: None,
         removed_node_ids: removed_nodes(node.control_group()),
         certificate_expiries: node.authorizer.certificates().map(|files| expiries(files.expiries())),
@@ -220,6 +224,10 @@ pub fn describe(node: &Node) -> v1::DescribeResponse {
 
 fn expiries(Expiries { node_ms, client_ports_ms, authority_ms }: Expiries) -> v1::CertificateExpiries {
     v1::CertificateExpiries { node_ms, client_ports_ms, authority_ms }
+}
+
+fn old_copy(OldCopy { group, path, may_be_only_copy }: OldCopy) -> v1::OldCopy {
+    v1::OldCopy { group_id: group.get(), path: path.display().to_string(), may_be_only_copy }
 }
 
 fn failed_replica(ReplicaProblem { group, reason, .. }: ReplicaProblem) -> v1::FailedReplica {

@@ -97,9 +97,13 @@ async fn serve(mut config: Config, logs: Arc<Logs>) -> anyhow::Result<()> {
     let aws_sockets =
         [ports::bind(&mut config.dynamodb)?, ports::bind(&mut config.sqs)?, ports::bind(&mut config.s3)?];
     let authorizer = Arc::new(Authorizer::new(&config, SystemClock::shared())?);
-    let environment = boot::lock_data_dir(&config)?;
+
     let (max_clients, open_files) = ports::share_files(&config, open_files::raise_limit());
     let startup = Arc::new(Startup::new(authorizer.clone(), &config));
+    let environment = tokio::select! {
+        environment = boot::lock_data_dir(&config, &startup) => environment?,
+        () = &mut stop_requested => return Ok(()),
+    };
     startup.supervisor.start("certificates", listener::reload_changed_files(authorizer.clone()));
     startup.supervisor.start("free memory", return_free_memory(startup.memory.clone(), config.memory.total));
     let memory = (!SafetyRule::RequestLimits.is_disabled()).then(|| startup.memory.clone());

@@ -39,6 +39,7 @@ pub struct ClusterConfig {
     pub(super) shared_kek: Option<PathBuf>,
     pub(super) environment: Vec<(String, OsString)>,
     pub(super) fault_points: bool,
+    pub(super) failing_files: bool,
     pub(super) tls: bool,
     pub(super) redis: bool,
     pub(super) dynamodb: bool,
@@ -64,6 +65,7 @@ impl ClusterConfig {
             shared_kek: None,
             environment: vec![("ELASTICKV_ACCEPT_KEK_BESIDE_DATA".to_owned(), "true".into())],
             fault_points: false,
+            failing_files: false,
             tls: false,
             redis: false,
             dynamodb: false,
@@ -183,6 +185,11 @@ impl ClusterConfig {
     /// Let tests kill or pause nodes at fault injection points.
     pub fn with_fault_points(self) -> Self {
         Self { fault_points: true, ..self }
+    }
+
+    /// Let tests make the file calls of nodes fail.
+    pub fn with_failing_files(self) -> Self {
+        Self { failing_files: true, ..self }
     }
 
     /// Set a flag of every server. Give its name without the leading dashes. If this type has a method for the flag,

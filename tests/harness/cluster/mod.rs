@@ -33,6 +33,7 @@ use crate::process::{Process, ProcessConfig, describe_exit};
 use crate::scratch::Scratch;
 use crate::wait::TIMEOUT;
 use config::argument;
+use elastickv_test_support::failing_files::RuleFile;
 
 /// Time limit for a graceful shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
@@ -136,6 +137,9 @@ impl Cluster {
         if self.config.fault_points {
             arguments.push(file_argument("testing-points-dir", "points"));
         }
+        if self.config.failing_files {
+            arguments.push(file_argument("testing-failures-file", "failures"));
+        }
         arguments.extend(self.config.common_arguments());
         if self.config.encrypted {
             arguments.extend(kek::arguments(&self.kek_file()));
@@ -158,6 +162,7 @@ impl Cluster {
             log: self.node_file(&name, "log"),
         });
         let fault_points = FaultPoints::below(self.node_file(&name, "points"))?;
+        let failures = RuleFile(self.node_file(&name, "failures"));
         self.nodes.push(Node {
             index,
             name,
@@ -171,6 +176,7 @@ impl Cluster {
             data_dir,
             process,
             fault_points,
+            failures,
             client,
         });
         Ok(index)

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use elastickv_client::{Client, Config};
+use elastickv_test_support::failing_files::RuleFile;
 
 use crate::canaries::CanarySearch;
 use crate::client::NodeClient;
@@ -44,6 +45,8 @@ pub struct Node {
     /// Fault injection points. They require
     /// [`ClusterConfig::with_fault_points`](super::ClusterConfig::with_fault_points).
     pub fault_points: FaultPoints,
+    /// These require [`ClusterConfig::with_failing_files`](super::ClusterConfig::with_failing_files).
+    pub failures: RuleFile,
     pub(super) client: NodeClient,
 }
 

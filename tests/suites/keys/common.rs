@@ -153,3 +153,5 @@ pub fn check_encrypted(dir: &Path, encrypted: &str, plaintext: &str) -> Result<(
     ensure!(is_in_files(dir, plaintext)?, "the search must find {plaintext:?} in {}", dir.display());
     Ok(())
 }
+
+pub const WAITING_FOR_FILES: &str = "waiting for files that are unreadable or missing";

@@ -2,20 +2,28 @@
 //!
 //! The test adds rules to the [`FailureRules`] while the files are in use. A rule selects calls by type and path. It
 //! lets a given number of these calls succeed, and makes the following calls fail. A failed call has no effect. To
-//! simulate a crash, use a rule that makes all later calls fail.
+//! simulate a crash, use a rule that makes all later calls fail. The rules for another process are in a [`RuleFile`].
 
+use std::collections::BTreeSet;
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
-use elastickv_sys::files::{DiskSpace, File, FileLock, Files, OpenMode, SharedFiles};
+use elastickv_sys::atomic_file;
+use elastickv_sys::files::{DiskSpace, File, FileLock, Files, OpenMode, SharedFiles, SystemFiles};
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 
-/// Error numbers for [`FailureRule::error`].
+/// Error numbers for [`Failure::Error`]. With `ENOENT`, the files also do not exist.
+pub const ENOENT: i32 = 2;
 pub const EIO: i32 = 5;
+pub const EACCES: i32 = 13;
+pub const EMFILE: i32 = 24;
 pub const ENOSPC: i32 = 28;
 
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub enum FileCall {
     Open,
     Read,
@@ -26,9 +34,23 @@ pub enum FileCall {
     Rename,
     Remove,
     SyncDir,
+    /// The length of a file, or the free space.
+    Measure,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Failure {
+    /// The error number of the operating system.
+    Error(i32),
+    /// A read returns only a part of its bytes.
+    ShortRead,
+    /// A read returns changed bytes, or none. The next read of the file is correct.
+    WrongBytes,
+    /// The call waits until the rules change.
+    Hang,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct FailureRule {
     /// The type of call that fails. `None` matches all types.
     pub call: Option<FileCall>,
@@ -38,13 +60,14 @@ pub struct FailureRule {
     pub pass: u64,
     /// How many matching calls fail after the successful calls. With `None`, all later calls fail.
     pub times: Option<u64>,
-    /// The error number of the operating system.
-    pub error: i32,
+    /// If set, the rule applies only to the reads that include this offset, like a dead sector.
+    pub offset: Option<u64>,
+    pub failure: Failure,
 }
 
 impl FailureRule {
     pub fn every(call: FileCall, error: i32) -> Self {
-        Self { call: Some(call), path_contains: String::new(), pass: 0, times: None, error }
+        Self { call: Some(call), failure: Failure::Error(error), ..Self::crash_after(0) }
     }
 
     pub fn once(call: FileCall, error: i32) -> Self {
@@ -53,7 +76,14 @@ impl FailureRule {
 
     /// Lets the given number of calls succeed, and makes all later calls fail.
     pub fn crash_after(calls: u64) -> Self {
-        Self { call: None, path_contains: String::new(), pass: calls, times: None, error: EIO }
+        Self {
+            call: None,
+            path_contains: String::new(),
+            pass: calls,
+            times: None,
+            offset: None,
+            failure: Failure::Error(EIO),
+        }
     }
 
     pub fn on(self, path_contains: &str) -> Self {
@@ -64,10 +94,16 @@ impl FailureRule {
         Self { pass, ..self }
     }
 
+    /// With a slash at its end, the text also matches the directory itself.
+    fn is_about(&self, path: &Path) -> bool {
+        format!("{}/", path.display()).contains(&self.path_contains)
+    }
+
     /// Whether this rule makes the call fail. Counts matching calls.
-    fn applies_to(&mut self, call: FileCall, path: &Path) -> bool {
+    fn applies_to(&mut self, call: FileCall, path: &Path, read: &Range<u64>) -> bool {
         let call_matches = self.call.is_none_or(|wanted| wanted == call);
-        if !call_matches || !path.to_string_lossy().contains(&self.path_contains) {
+        let offset_matches = self.offset.is_none_or(|offset| read.contains(&offset));
+        if !call_matches || !offset_matches || !self.is_about(path) {
             return false;
         }
         if self.pass > 0 {
@@ -88,6 +124,41 @@ pub struct FailureRules(Arc<Mutex<RuleState>>);
 struct RuleState {
     rules: Vec<FailureRule>,
     failed_calls: u64,
+    /// The files whose last read was wrong.
+    wrong_reads: BTreeSet<PathBuf>,
+    /// The file with the rules, and its content at the last call.
+    file: Option<(RuleFile, Vec<u8>)>,
+}
+
+impl RuleState {
+    fn reload(&mut self) {
+        let Some((file, known)) = &mut self.file else { return };
+        let content = SystemFiles.read(&file.0, u64::MAX).unwrap_or_default();
+        if content != *known {
+            self.rules = serde_json::from_slice(&content).unwrap_or_default();
+            *known = content;
+        }
+    }
+}
+
+/// Controls the failures of a server with the flag `--testing-failures-file`. Each process counts its own calls.
+#[derive(Clone, Debug)]
+pub struct RuleFile(pub PathBuf);
+
+impl RuleFile {
+    pub fn set(&self, rules: &[FailureRule]) -> io::Result<()> {
+        drop(SystemFiles.remove_file(&self.mark()));
+        atomic_file::replace(&SystemFiles, &self.0, &serde_json::to_vec(rules)?)
+    }
+
+    /// Whether a call has failed since [`Self::set`].
+    pub fn has_failed(&self) -> io::Result<bool> {
+        SystemFiles.exists(&self.mark())
+    }
+
+    fn mark(&self) -> PathBuf {
+        self.0.with_added_extension("failed")
+    }
 }
 
 impl FailureRules {
@@ -105,12 +176,60 @@ impl FailureRules {
         self.0.lock().failed_calls
     }
 
+    pub fn from_file(file: RuleFile) -> Self {
+        Self(Arc::new(Mutex::new(RuleState { file: Some((file, Vec::new())), ..RuleState::default() })))
+    }
+
+    fn is_missing(&self, path: &Path) -> bool {
+        let hides = |rule: &FailureRule| {
+            rule.failure == Failure::Error(ENOENT) && rule.pass == 0 && rule.times.is_none()
+        };
+        self.0.lock().rules.iter().any(|rule| hides(rule) && rule.is_about(path))
+    }
+
     fn check(&self, call: FileCall, path: &Path) -> io::Result<()> {
+        self.failure_of(call, path, &(0..0)).map(drop)
+    }
+
+    /// Returns the failures that are no errors.
+    fn failure_of(&self, call: FileCall, path: &Path, read: &Range<u64>) -> io::Result<Option<Failure>> {
+        loop {
+            let mut state = self.0.lock();
+            state.reload();
+            let failure = state
+                .rules
+                .iter_mut()
+                .find_map(|rule| rule.applies_to(call, path, read).then_some(rule.failure));
+            let Some(failure) = failure else { return Ok(None) };
+            state.failed_calls += 1;
+            if let Some((file, _)) = &state.file {
+                drop(SystemFiles.open(&file.mark(), OpenMode::New));
+            }
+            drop(state);
+            match failure {
+                Failure::Error(error) => return Err(io::Error::from_raw_os_error(error)),
+                Failure::Hang => std::thread::sleep(Duration::from_millis(20)),
+                Failure::ShortRead | Failure::WrongBytes => return Ok(Some(failure)),
+            }
+        }
+    }
+
+    /// Changes the result of a read, unless the previous one was wrong. Returns its new length.
+    fn falsify(&self, path: &Path, bytes: &mut [u8]) -> usize {
         let mut state = self.0.lock();
-        let error = state.rules.iter_mut().find_map(|rule| rule.applies_to(call, path).then_some(rule.error));
-        let Some(error) = error else { return Ok(()) };
-        state.failed_calls += 1;
-        Err(io::Error::from_raw_os_error(error))
+        if state.wrong_reads.remove(path) {
+            return bytes.len();
+        }
+        state.wrong_reads.insert(path.to_owned());
+        // The end of the used bytes decides where a log ends.
+        let last_used = bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0);
+        match state.failed_calls % 5 {
+            0 => return 0,
+            1 => bytes.fill(0),
+            2 => bytes.iter_mut().take(1).for_each(|byte| *byte ^= 1),
+            _ => bytes.iter_mut().skip(last_used).take(1).for_each(|byte| *byte ^= 1),
+        }
+        bytes.len()
     }
 }
 
@@ -123,7 +242,11 @@ pub struct FailingFiles {
 impl FailingFiles {
     pub fn over(inner: SharedFiles) -> (SharedFiles, FailureRules) {
         let failures = FailureRules::default();
-        (Arc::new(Self { inner, failures: failures.clone() }), failures)
+        (Self::with_rules(inner, failures.clone()), failures)
+    }
+
+    pub fn with_rules(inner: SharedFiles, failures: FailureRules) -> SharedFiles {
+        Arc::new(Self { inner, failures })
     }
 }
 
@@ -135,13 +258,17 @@ impl Files for FailingFiles {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        // A missing directory can neither be renamed nor replaced.
+        if self.failures.is_missing(from) {
+            return Err(io::ErrorKind::NotFound.into());
+        }
         self.failures.check(FileCall::Rename, to)?;
         self.inner.rename(from, to)
     }
 
-    fn remove(&self, path: &Path) -> io::Result<()> {
+    fn remove_file(&self, path: &Path) -> io::Result<()> {
         self.failures.check(FileCall::Remove, path)?;
-        self.inner.remove(path)
+        self.inner.remove_file(path)
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
@@ -160,8 +287,10 @@ impl Files for FailingFiles {
     }
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
-        self.failures.check(FileCall::Read, path)?;
-        self.inner.exists(path)
+        match self.failures.check(FileCall::Read, path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+            checked => checked.and_then(|()| self.inner.exists(path)),
+        }
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
@@ -175,7 +304,12 @@ impl Files for FailingFiles {
     }
 
     fn space(&self, path: &Path) -> io::Result<DiskSpace> {
+        self.failures.check(FileCall::Measure, path)?;
         self.inner.space(path)
+    }
+
+    fn simulated_sync_time(&self) -> Duration {
+        self.inner.simulated_sync_time()
     }
 }
 
@@ -189,8 +323,14 @@ struct FailingFile {
 
 impl File for FailingFile {
     fn read_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<usize> {
-        self.failures.check(FileCall::Read, &self.path)?;
-        self.inner.read_at(bytes, offset)
+        let failure =
+            self.failures.failure_of(FileCall::Read, &self.path, &(offset..offset + bytes.len() as u64))?;
+        let len = self.inner.read_at(bytes, offset)?;
+        Ok(match failure {
+            Some(Failure::ShortRead) => len.div_ceil(2),
+            Some(Failure::WrongBytes) => self.failures.falsify(&self.path, bytes.split_at_mut(len).0),
+            _ => len,
+        })
     }
 
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
@@ -199,6 +339,7 @@ impl File for FailingFile {
     }
 
     fn len(&self) -> io::Result<u64> {
+        self.failures.check(FileCall::Measure, &self.path)?;
         self.inner.len()
     }
 
@@ -220,8 +361,6 @@ impl File for FailingFile {
 
 #[cfg(test)]
 mod tests {
-    use elastickv_sys::files::SystemFiles;
-
     use super::*;
 
     #[test]
@@ -251,7 +390,7 @@ mod tests {
         file.write_all_at(b"a", 0).unwrap();
         assert!(file.sync_data().is_err());
         assert!(files.rename(&path, &dir.path().join("other")).is_err());
-        assert!(files.remove(&path).is_err());
+        assert!(files.remove_file(&path).is_err());
         assert!(files.sync_dir(dir.path()).is_err());
         assert!(file.allocate(10).is_err());
         failures.clear();

@@ -97,15 +97,14 @@ impl Files for LossyFiles {
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         self.inner.rename(from, to)?;
         let mut pending = self.pending.lock();
-        match pending.remove(from) {
-            Some(moved) => pending.insert(to.to_owned(), moved),
-            None => pending.remove(to),
-        };
-        Ok(())
+        pending.retain(|file, _| !file.starts_with(to));
+let moved = Vec::from_iter(pending.extract_if(|file, _| file.starts_with(from)));
+pending.extend(moved.into_iter().map(|(file, writes)| (to.join(file.trim_prefix(from)), writes)));
+Ok(())
     }
 
-    fn remove(&self, path: &Path) -> io::Result<()> {
-        self.inner.remove(path)?;
+    fn remove_file(&self, path: &Path) -> io::Result<()> {
+        self.inner.remove_file(path)?;
         self.pending.lock().remove(path);
         Ok(())
     }
@@ -343,7 +342,7 @@ mod tests {
         let moved = dir.path().join("moved");
         files.rename(&path, &moved).unwrap();
         assert_eq!(read_all(files.open(&moved, OpenMode::Read).unwrap().as_ref()), b"abc");
-        files.remove(&moved).unwrap();
+        files.remove_file(&moved).unwrap();
         assert_eq!(files.unsynced(), []);
         file.set_len(1).unwrap();
         assert_eq!(read_all(file.as_ref()), b"a");

@@ -86,7 +86,7 @@ impl Files for MemoryFiles {
         if inside.is_empty() { Err(io::ErrorKind::NotFound.into()) } else { Ok(()) }
     }
 
-    fn remove(&self, path: &Path) -> io::Result<()> {
+    fn remove_file(&self, path: &Path) -> io::Result<()> {
         self.files.lock().remove(path).map(|_| ()).ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
@@ -194,7 +194,7 @@ mod tests {
         assert_eq!((files.list(dir).unwrap(), files.exists(dir).unwrap()), (vec!["two".to_owned()], true));
         assert_eq!(files.get(&dir.join("two")).unwrap(), b"\0\0a\0");
         assert_eq!(copy.get(&dir.join("one")).unwrap(), b"\0\0abc");
-        files.remove(&dir.join("two")).unwrap();
+        files.remove_file(&dir.join("two")).unwrap();
         assert!(!files.exists(dir).unwrap());
         assert_eq!(files.largest_read(), 5);
     }

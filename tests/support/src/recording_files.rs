@@ -114,8 +114,8 @@ impl Files for RecordingFiles {
         self.call_log.record_call(|| self.inner.rename(from, to), op)
     }
 
-    fn remove(&self, path: &Path) -> io::Result<()> {
-        self.call_log.record_call(|| self.inner.remove(path), FileOperation::Remove(path.to_owned()))
+    fn remove_file(&self, path: &Path) -> io::Result<()> {
+        self.call_log.record_call(|| self.inner.remove_file(path), FileOperation::Remove(path.to_owned()))
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use elastickv_health::Problem;
 use elastickv_proto::v1;
 use elastickv_types::key_spaces::{DYNAMODB_DEFINITIONS, RESERVED_PREFIX, S3_DIRECTORY, SQS_DIRECTORY};
 use elastickv_types::{GroupId, Span, SpanSet, Timestamp};
@@ -10,6 +11,7 @@ use serde::Serialize;
 
 use crate::backup::reports::RestoreReport;
 use crate::client::Survey;
+use crate::cluster::reports::only_copy_text;
 use crate::output::amounts::{Decimal, counted, non_empty, utc};
 use crate::output::notation::{DisplayBytes, Notation};
 use crate::output::{Cell, Table, Tone};
@@ -28,6 +30,8 @@ pub struct RecoverReport {
     pub may_lack_resources: bool,
     /// Unfinished transactions whose outcome a damaged group may have known. They may commit in some groups only.
     pub transactions: Vec<DoubtfulTransaction>,
+    /// The unreadable logs and stores of these groups. They may have the writes that the recovery gives up.
+    pub only_copies: Vec<OnlyCopy>,
     /// False after a dry run, and after an error.
     pub recovered: bool,
     /// The newest backup; null if none was compared.
@@ -43,6 +47,13 @@ pub struct ComparedBackup {
     pub until: String,
     /// The names in the backup were not read. `ranges` may lack tables, queues and buckets that only the backup knows.
     pub names_unknown: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]
+pub struct OnlyCopy {
+    pub member: String,
+    pub group_id: Decimal,
+    pub path: String,
 }
 
 /// Where a range gets its data.
@@ -106,6 +117,17 @@ fn has_definitions(range: &v1::recover_response::Range) -> bool {
     directories.overlaps(span.keys())
 }
 
+fn only_copies(survey: &Survey, response: &v1::RecoverResponse) -> Vec<OnlyCopy> {
+    let is_damaged = |id| response.groups.iter().any(|group| group.group_id == id);
+    let only_copy = |(member, problem)| match problem {
+        Problem::OnlyCopy { group, path } if is_damaged(group) => {
+            Some(OnlyCopy { member, group_id: Decimal(group), path })
+        }
+        _ => None,
+    };
+    survey.health().problems.into_iter().filter_map(only_copy).collect()
+}
+
 impl RecoverReport {
     pub fn planned(survey: &Survey, request: &v1::RecoverRequest, response: &v1::RecoverResponse) -> Self {
         let shown = |key: &[u8]| DisplayBytes::new(key, Notation::Text);
@@ -150,6 +172,7 @@ impl RecoverReport {
             ranges: ranges.collect(),
             may_lack_resources: response.backup_names_unknown || response.ranges.iter().any(has_definitions),
             transactions: transactions.collect(),
+            only_copies: only_copies(survey, response),
             recovered: false,
             backup: backup.map(|it| ComparedBackup {
                 target: it.target.clone(),
@@ -226,6 +249,24 @@ impl RecoverReport {
         self.may_lack_resources.then(|| Cell::new(Tone::Warn, text))
     }
 
+    fn only_copy_lines(&self) -> Vec<Cell> {
+        let line = |OnlyCopy { member, group_id, path }: &OnlyCopy| {
+            format!("{member} {}", only_copy_text(group_id.0, path))
+        };
+        let mut lines = Vec::from_iter(self.only_copies.iter().map(line));
+        if !lines.is_empty() && !self.recovered {
+            lines.push(
+                "If you can repair the disks, do that instead. The members then continue without a loss."
+                    .to_owned(),
+            );
+            lines.push(
+                "Otherwise, copy these files elsewhere first, because the members remove them afterwards."
+                    .to_owned(),
+            );
+        }
+        lines.into_iter().map(|line| Cell::new(Tone::Warn, line)).collect()
+    }
+
     fn group_line(group: &DamagedGroup) -> String {
         let is_control = group.group_id.0 == GroupId::CONTROL.get();
         let name =
@@ -269,7 +310,8 @@ impl Report for RecoverReport {
     fn table(&self) -> Table {
         let mut table = Table::new()
             .lines(self.groups.is_empty().then_some("no group has lost the majority of its voters"))
-            .lines(self.groups.iter().map(Self::group_line));
+            .lines(self.groups.iter().map(Self::group_line))
+            .lines(self.only_copy_lines());
         if !self.ranges.is_empty() {
             table = table
                 .line(self.backup_line())

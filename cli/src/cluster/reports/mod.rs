@@ -21,5 +21,6 @@ pub use snapshot::{SnapshotReport, SnapshotRow};
 pub use status::{MemberView, StatusReport, build_text, heading, seen_cell};
 pub use wait::WaitReport;
 pub use warnings::{
-    clock_warnings, different_values, health_warnings, last_contact_text, silent_members, status_warnings,
+    clock_warnings, different_values, health_warnings, last_contact_text, only_copy_text, silent_members,
+    status_warnings,
 };

@@ -83,6 +83,11 @@ fn place(group: &u64) -> String {
     if *group == GroupId::CONTROL.get() { String::new() } else { format!(" in group {group}") }
 }
 
+/// Continues a sentence that begins with the name of a member.
+pub fn only_copy_text(group: u64, path: &str) -> String {
+    format!("keeps {path}, which it could not read; it may be the only copy of some writes{}", place(&group))
+}
+
 fn problem_warning(name: &str, problem: &Problem) -> Warning {
     let (code, text) = match problem {
         Problem::Lagging { group, needs_copy: true, .. } => {
@@ -101,6 +106,8 @@ fn problem_warning(name: &str, problem: &Problem) -> Warning {
         Problem::SlowDisk { sync_ms } => {
             (Code::SlowWrites, format!("has a slow disk: a write has waited for {}", Millis(*sync_ms)))
         }
+        Problem::FailingReads { problem } => (Code::ReadsFail, problem.clone()),
+        Problem::OnlyCopy { group, path } => (Code::OnlyCopyKept, only_copy_text(*group, path)),
         Problem::MuchData { data_bytes, free_bytes } => (
             Code::DiskLow,
             format!(

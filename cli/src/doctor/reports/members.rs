@@ -25,6 +25,7 @@ pub fn of_survey(survey: &Survey) -> Vec<Finding> {
         Finding::of(warning).with_severity(severity)
     }));
     found.extend(survey.members.iter().filter_map(|member| damaged_files(member, &health)));
+    found.extend(survey.members.iter().flat_map(replaced_stores));
     found.extend(survey.members.iter().filter_map(differing_replicas));
     found.extend(survey.members.iter().filter_map(lost_log_lines));
     found.extend(health.critical_zone.clone().map(critical_zone));
@@ -56,6 +57,16 @@ fn damaged_files(member: &SurveyedMember, health: &Health) -> Option<Finding> {
     } else {
         finding
     })
+}
+
+/// A copy that may be the only one is a problem of health instead.
+fn replaced_stores(member: &SurveyedMember) -> impl Iterator<Item = Finding> {
+    let copies = member.facts().into_iter().flat_map(|facts| &facts.evidence.old_copies);
+    copies.filter(|copy| !copy.may_be_only_copy).map(|copy| replaced_store(&member.entry.name, &copy.path))
+}
+
+pub fn replaced_store(node: &str, path: &str) -> Finding {
+    Finding::new(Code::SetAside, node, format!("{node} keeps {path}, although a new store has all its data"))
 }
 
 /// A difference that lasts comes before one that is being repaired.

@@ -31,7 +31,7 @@ pub use certificates::{of_certificates, of_clients};
 pub use credentials::of_expiries;
 pub use jobs::{of_backups, of_goal, of_job, of_operation};
 pub use keys::{of_encryption, of_gate};
-pub use members::of_survey;
+pub use members::{of_survey, replaced_store};
 pub use ranges::of_placement;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, JsonSchema)]

@@ -36,7 +36,7 @@ super::entries! {
     }
     StoreUnfit 1740 Warnings {
         title: "the store of a node cannot be opened",
-        state: "when the node starts, it rebuilds the store from the last snapshot and the log",
+        state: "when the node starts, it tries the store again, and builds a new one beside it if that fails",
         hint: "start the node, and check its state: {cli} cluster status",
         story: "Files of the store are damaged or missing. Acknowledged writes can be restored from the Raft log and \
                 the last snapshot. The other members also have these writes. Check the disk: a failing disk may damage \

@@ -136,7 +136,7 @@ super::entries! {
                 the finding stays, `cluster delete-lost-rows` removes the rows.",
     }
     FilesDamaged 2023 Warnings {
-        title: "a member has found damaged files",
+        title: "a member has found damaged or unreadable files",
         state: "the member replaces the files by itself, but its disk may be failing",
         hint: "check the disk; to take the member out: {cli} cluster remove NAME",
         story: "Reads and a slow background scrub verify the checksums of all files of the stores. The log of the \
@@ -166,5 +166,21 @@ super::entries! {
         story: "Each entry has a hash of itself and of the entries before it. No role can change an entry. A recovery \
                 can lose the last entries, and records that as RecoverJournal. Deleting lost rows can remove any \
                 entry. Otherwise, suspect that someone has the private key of a member.",
+    }
+    ReadsFail 2027 Warnings {
+        title: "a member cannot read some of its files",
+        state: "the member keeps the files, tries them again, and hands over its leaderships if it can",
+        hint: "check the disk, its mount, the owner of the files and the limit for open files; delete nothing",
+        story: "A read has failed, or has waited for two seconds. The member uses the copies of other replicas \
+                meanwhile. This warning ends by itself when the file is readable again, or when the member has \
+                replaced it.",
+    }
+    OnlyCopyKept 2028 Warnings {
+        title: "an unreadable log or store may be the only copy of some writes",
+        state: "its replacement is not complete; the member keeps trying to read the old files",
+        hint: "do not delete or move the files; repair the disk, and start all members",
+        story: "A member gives up a log or a store only when its replacement has all data. If the old files become \
+                readable first, the member continues with them, also after a restart. If they stay unreadable and the \
+                group has no leader, copy them elsewhere, and then run `cluster recover --dry-run`.",
     }
 }

@@ -118,7 +118,7 @@ codes! {
     findings {
         DigestsDiffer LeakFound BadCanaries StageFailed SeriousFinding ClocksApart CertificateEnds JobStands
         OperationStands NoSpareVoter NotAllEncrypted NotLookedAt FilesRejected ClusterTimeWrong WorkerFailing
-        RowsLost FilesDamaged ClockStepRefused LogLinesLost JournalAltered
+        RowsLost FilesDamaged ClockStepRefused LogLinesLost JournalAltered ReadsFail OnlyCopyKept
     }
     ranges {
         UnknownRange NotAdjacent InvalidPlacement RangeBusy MoveFailed MovesGoOn

@@ -11,7 +11,7 @@ use crate::files::{Files, OpenMode};
 pub fn replace(files: &dyn Files, path: &Path, bytes: &[u8]) -> io::Result<()> {
     let dir = path.parent().ok_or_else(|| io::Error::other("the path has no parent directory"))?;
     let temporary = path.with_added_extension("tmp");
-    match files.remove(&temporary) {
+    match files.remove_file(&temporary) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
@@ -33,7 +33,7 @@ const PROBE: &str = ".probe";
 pub fn probe(files: &dyn Files, dir: &Path) -> io::Result<()> {
     let path = dir.join(PROBE);
     replace(files, &path, b"probe")?;
-    files.remove(&path)
+    files.remove_file(&path)
 }
 
 #[cfg(test)]

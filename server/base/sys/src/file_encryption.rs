@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::files::{Files, OpenMode, is_damage};
+use crate::files::{Files, OpenMode};
 
 /// The id of the key, a nonce and a tag. They follow the content of an encrypted record.
 pub type RecordTrailer = [u8; 28];
@@ -45,7 +45,7 @@ pub fn is_outdated(files: &dyn Files, path: &Path) -> bool {
     current.is_some() && encryption.key_of(path).is_ok_and(|key| key != current)
 }
 
-/// Skips the files that are empty, unreadable or removed meanwhile. They need no key.
+/// Skips the files that are empty or removed meanwhile. Fails for an unreadable file, because it may need any key.
 pub fn count_files(
     files: &dyn Files,
     paths: impl IntoIterator<Item = impl AsRef<Path>>,
@@ -58,7 +58,7 @@ pub fn count_files(
         };
         match key {
             Ok(key) => *counts.entry(key).or_default() += 1,
-            Err(error) if is_damage(&error) => {}
+            Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof) => {}
             Err(error) => return Err(error),
         }
     }

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::file_encryption::FileEncryption;
+use crate::watched_files::ConfirmedReads;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum OpenMode {
@@ -73,7 +74,7 @@ impl Drop for SystemLock {
 pub trait Files: Send + Sync + std::fmt::Debug + 'static {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>>;
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
-    fn remove(&self, path: &Path) -> io::Result<()>;
+    fn remove_file(&self, path: &Path) -> io::Result<()>;
     fn create_dir_all(&self, path: &Path) -> io::Result<()>;
     fn remove_dir_all(&self, path: &Path) -> io::Result<()>;
     /// The sorted names in a directory.
@@ -89,6 +90,12 @@ pub trait Files: Send + Sync + std::fmt::Debug + 'static {
         std::time::Duration::ZERO
     }
 
+    /// Until the result is dropped, each read below `dir` is made twice, and fails unless both agree. A missing file is
+    /// looked for twice. Code needs this if it cuts or replaces what looks wrong. `None` if the layer cannot do it.
+    fn confirm_reads(&self, _dir: &Path) -> Option<ConfirmedReads> {
+        None
+    }
+
     /// Opens a file whose content is identified by `label`. An encrypted file with another label is damaged.
     fn open_labelled(&self, path: &Path, mode: OpenMode, _label: &[u8]) -> io::Result<Arc<dyn File>> {
         self.open(path, mode)
@@ -97,7 +104,10 @@ pub trait Files: Send + Sync + std::fmt::Debug + 'static {
     /// Opens a file that the caller writes from its beginning, and then cuts to its new length. The blocks of an
     /// existing file are reused, so this can succeed on a full disk.
     fn overwrite(&self, path: &Path, _label: &[u8]) -> io::Result<Arc<dyn File>> {
-        self.open(path, if self.exists(path)? { OpenMode::Write } else { OpenMode::New })
+        match self.open(path, OpenMode::Write) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => self.open(path, OpenMode::New),
+            opened => opened,
+        }
     }
 
     /// The length of a file on the disk. The content of an encrypted file is shorter.
@@ -141,11 +151,19 @@ pub trait Files: Send + Sync + std::fmt::Debug + 'static {
     }
 }
 
-/// Whether a read has failed because of the file, and not because of this process.
+/// Whether a read has failed because of the file, and not because of this process. The caller may continue with what is
+/// left of the file. It must not give the file up, because the next read may succeed.
 pub fn is_damage(error: &io::Error) -> bool {
     use io::ErrorKind::{InvalidData, NotFound, UnexpectedEof};
     rustix::io::Errno::from_io_error(error) == Some(rustix::io::Errno::IO)
         || matches!(error.kind(), NotFound | UnexpectedEof | InvalidData)
+}
+
+/// Whether a device or a limit has failed, as opposed to a wrong path or mode.
+pub fn is_outage(error: &io::Error) -> bool {
+    use rustix::io::Errno;
+    let outages = [Errno::IO, Errno::MFILE, Errno::NFILE, Errno::STALE, Errno::TIMEDOUT, Errno::NOTCONN];
+    Errno::from_io_error(error).is_some_and(|errno| outages.contains(&errno))
 }
 
 pub type SharedFiles = Arc<dyn Files>;
@@ -200,7 +218,7 @@ impl Files for SystemFiles {
         fs::rename(from, to)
     }
 
-    fn remove(&self, path: &Path) -> io::Result<()> {
+    fn remove_file(&self, path: &Path) -> io::Result<()> {
         fs::remove_file(path)
     }
 

@@ -31,4 +31,5 @@ pub mod small_file;
 pub mod supervisor;
 pub mod task;
 pub mod token_bucket;
+pub mod watched_files;
 pub mod worker;

@@ -37,7 +37,7 @@ pub fn read<T, E>(path: &Path, load: impl Fn(&Path) -> Result<Option<T>, E>) -> 
 pub fn remove(files: &dyn Files, path: &Path) -> io::Result<()> {
     for path in [&copy_path(path), path] {
         if files.exists(path)? {
-            files.remove(path)?;
+            files.remove_file(path)?;
             path.parent().map_or(Ok(()), |dir| files.sync_dir(dir))?;
         }
     }

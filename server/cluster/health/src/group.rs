@@ -46,6 +46,8 @@ pub enum Impairment {
     Missing,
     #[display("its disk is full")]
     FullDisk,
+    #[display("it cannot read some of its files")]
+    FailingReads,
     #[display("its disk is slow")]
     SlowDisk,
     #[display("{_0}")]
@@ -216,6 +218,7 @@ impl<'a> Answers<'a> {
         let possible = [
             (!replica.fault.is_empty(), Impairment::Broken(replica.fault.clone())),
             (node.disk.is_some_and(|disk| disk.full), Impairment::FullDisk),
+            (!node.read_problem.is_empty(), Impairment::FailingReads),
             (node.slow_sync_ms >= Some(UNUSABLE_SYNC_MS), Impairment::SlowDisk),
             (!replica.obstacle.is_empty(), Impairment::Blocked(replica.obstacle.clone())),
             (is_cut_off, Impairment::CutOff),

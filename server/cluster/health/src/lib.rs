@@ -63,6 +63,15 @@ pub enum Problem {
     SlowDisk {
         sync_ms: u64,
     },
+    /// `problem` continues a sentence that begins with the name of the member.
+    FailingReads {
+        problem: String,
+    },
+    /// An unreadable log or store whose replacement is not complete.
+    OnlyCopy {
+        group: u64,
+        path: String,
+    },
     /// The stores are large beside the free space. Other files may have taken that space.
     MuchData {
         data_bytes: u64,
@@ -213,6 +222,13 @@ impl<'a> Answers<'a> {
 
     fn problems_of(self, node: &'a DescribeResponse) -> Vec<Problem> {
         let mut found = Vec::from_iter(node.slow_sync_ms.map(|sync_ms| Problem::SlowDisk { sync_ms }));
+        if !node.read_problem.is_empty() {
+            found.push(Problem::FailingReads { problem: node.read_problem.clone() });
+        }
+        let only_copies = node.old_copies.iter().filter(|copy| copy.may_be_only_copy);
+        found.extend(
+            only_copies.map(|copy| Problem::OnlyCopy { group: copy.group_id, path: copy.path.clone() }),
+        );
         let crowded = node.disk.filter(|disk| !disk.full && data_percent(disk) >= DATA_WARNING_PERCENT);
         found.extend(
             crowded

@@ -2,13 +2,16 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use elastickv_crypto::KeyMaterial;
 use elastickv_datadir::{GROUPS_DIR, Identity, IdentityError, LockError, log_dir, log_load_mark_path};
 use elastickv_keyring::{LoadMarkFile, SidecarFile, SidecarOwner};
 use elastickv_log::{Log, LogError, LogOptions};
+use elastickv_sys::clock::SystemClock;
 use elastickv_sys::files::{FileLock, SharedFiles};
 use elastickv_sys::private_files::{effective_user, owner_of};
+use elastickv_sys::watched_files::{ConfirmedReads, WatchedFiles};
 use elastickv_types::{ClusterId, GroupId};
 
 use crate::EncryptedDir;
@@ -40,12 +43,16 @@ pub struct DataDir {
     /// Set while the files are encrypted and their keys are missing. No store or log may be opened then.
     unreadable: Option<EncryptedDir>,
     _lock: FileLock,
+    _confirmed: Option<ConfirmedReads>,
 }
 
 impl DataDir {
     /// Locks the data directory of a cluster member. This process must run as the user that owns `identity.json`. The
     /// directory itself may be a mount point with another owner.
     pub fn open(files: SharedFiles, dir: &Path) -> Result<Self, DataDirError> {
+        // Opening a log cuts off what looks like a torn write.
+        let files: SharedFiles = Arc::new(WatchedFiles::new(files, SystemClock::shared()));
+        let confirmed = files.confirm_reads(dir);
         let not_a_data_dir = || DataDirError::NotADataDir { dir: dir.to_owned() };
         let failed = |error| DataDirError::Io { dir: dir.to_owned(), error };
         let mut identity = elastickv_datadir::identity_path(dir);
@@ -66,7 +73,15 @@ impl DataDir {
         let (cluster, _) =
             identity.cluster.clone().ok_or_else(|| DataDirError::NoCluster { dir: dir.to_owned() })?;
         let unreadable = EncryptedDir::find(files.clone(), dir).map_err(failed)?;
-        Ok(Self { files, dir: dir.to_owned(), identity, cluster, unreadable, _lock: lock })
+        Ok(Self {
+            files,
+            dir: dir.to_owned(),
+            identity,
+            cluster,
+            unreadable,
+            _lock: lock,
+            _confirmed: confirmed,
+        })
     }
 
     /// The encrypted files, unless they can be read.

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use elastickv_datadir::StoreLoadMark;
+use elastickv_datadir::{OldCopy, StoreLoadMark, new_state_dir};
 use elastickv_keyring::{
     DataDirPart, DurableSidecar, ExhaustedEpochPolicy, KeyringError, NodeStart, StoreAndLog,
 };
@@ -24,6 +24,7 @@ pub struct DataDirReport {
     pub sidecar: Result<Option<DurableSidecar>, KeyringError>,
     /// Backup copies of earlier sidecars.
     pub asides: Vec<String>,
+    pub old_copies: io::Result<Vec<OldCopy>>,
     pub own: Result<LocalKeyState, LocalKeyStateError>,
     /// The result of the startup checks on the sidecar, the store and the log. `None` if one of them is unreadable.
     pub start: Option<Result<(), KeyringError>>,
@@ -39,13 +40,16 @@ impl DataDir {
             _ => None,
         };
         let asides = file.asides().unwrap_or_default();
-        DataDirReport { sidecar, asides, own, start, space: self.files.space(self.path()) }
+        let old_copies = elastickv_datadir::old_copies(&*self.files, self.path());
+        DataDirReport { sidecar, asides, old_copies, own, start, space: self.files.space(self.path()) }
     }
 
     /// Runs the startup checks of the server, without writing anything.
     fn may_start(&self, sidecar: Option<DurableSidecar>, own: &LocalKeyState) -> Result<(), KeyringError> {
         let log = self.log_load_mark();
-        let store = own.engine.clone().map(StoreLoadMark::of);
+        // A store that is readable again has missed the marks that its replacement has received.
+        let is_being_replaced = self.files.exists(&new_state_dir(&self.control_dir())).unwrap_or(false);
+        let store = own.engine.clone().filter(|_| !is_being_replaced).map(StoreLoadMark::of);
         let store: &dyn DataDirPart = store.as_ref().map_or(&NoStore, |store| store);
         let (store_and_log, random) = (StoreAndLog { store, log: &log }, SystemRandom::shared());
         let (file, exhausted) = (self.sidecar(), ExhaustedEpochPolicy::Refuse);

@@ -13,6 +13,7 @@ mod resync;
 
 pub use data_dir::{DataDir, DataDirError};
 pub use data_dir_report::DataDirReport;
+pub use elastickv_datadir::OldCopy;
 pub use encrypted_dir::EncryptedDir;
 pub use local_key_state::{
     KeyTableSource, LocalKeyState, LocalKeyStateError, ReplicatedKeyTable, StoreProblem,

@@ -25,6 +25,7 @@ mod node_keys;
 mod peer_clients;
 mod peer_transport;
 mod quorum;
+mod read_lease;
 mod recent_waits;
 mod replica;
 mod round_trips;

@@ -7,21 +7,21 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use elastickv_crypto::{Dek, EntryContext, KeyMaterial, Raft};
+use elastickv_datadir::log_dir;
 use elastickv_engine::SharedEngine;
 use elastickv_fsm::{
     AppliedState, Command, ControlState, EntryForm, EntryHeader, GroupKeyspaces, GroupState,
     MembershipRecord, NoCommittedData, OperationStep, Payload, PerformError, PlanningRules, SnapshotHead,
     StepCommand, decode_command, plan, read_applied, read_membership, read_snapshot_head,
 };
-use elastickv_log::{Log, LogEntry, LogError};
+use elastickv_log::{Log, LogEntry, LogError, LostRecords};
 use elastickv_sys::files::SharedFiles;
 use elastickv_types::{GroupId, LogId, LogIndex};
 
-use crate::entry;
 use crate::log_store::entries_from;
 use crate::member::Membership;
 use crate::node_keys::NodeKeys;
-use crate::snapshots;
+use crate::{entry, snapshots};
 
 /// The state of a group according to its store and its latest snapshot.
 #[derive(Clone, Debug)]
@@ -79,6 +79,7 @@ impl StoredGroup {
         let rows = GroupKeyspaces::new(self.group).rows(self.applied.generation);
         if self.membership.voters.iter().flatten().count() != 1
             || engine.lost_values(&rows, &Bytes::new(), 1).unwrap_or_default().is_empty()
+            || LostRecords::read(&**files, &log_dir(dir)) != Ok(None)
         {
             return false;
         }
@@ -209,8 +210,7 @@ mod tests {
     use elastickv_test_support::test_keys;
 
     use super::*;
-    use crate::tests::single_member_record;
-    use crate::tests::{log_id, member, node_keys};
+    use crate::tests::{log_id, member, node_keys, single_member_record};
 
     /// A log with a blank entry and an entry with this payload.
     fn log_with(payload: Bytes) -> Log {

@@ -1,7 +1,7 @@
 //! `identity.json`: the node and the cluster that a data directory belongs to.
 //!
 //! ```json
-//! { "format": 7, "node_name": "n1", "store_id": "…", "cluster_id": "…", "cluster_name": "demo",
+//! { "format": 8, "node_name": "n1", "store_id": "…", "cluster_id": "…", "cluster_name": "demo",
 //!   "crc32c": "…" }
 //! ```
 //!
@@ -19,7 +19,7 @@ use elastickv_types::{ClusterId, ClusterName, NodeName, StoreId};
 
 const FILE: &str = "identity.json";
 /// The format of the whole data directory. Within one format, the cluster version decides what a build may write.
-const FORMAT: u32 = 7;
+const FORMAT: u32 = 8;
 const MAX_BYTES: u64 = 64 << 10;
 
 #[derive(Clone, PartialEq, Eq, Debug)]

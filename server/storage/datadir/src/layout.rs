@@ -22,6 +22,11 @@ pub fn state_dir(group_dir: &Path) -> PathBuf {
     group_dir.join("state")
 }
 
+/// The replacement of a store is built here. The old store stays in its place until the replacement is complete.
+pub fn new_state_dir(group_dir: &Path) -> PathBuf {
+    group_dir.join("state.new")
+}
+
 pub fn log_dir(group_dir: &Path) -> PathBuf {
     group_dir.join("log")
 }

@@ -22,6 +22,11 @@ impl StoreLoadMark {
         Self { engine, keyspace }
     }
 
+    /// A store without a mark fits any start. Call this for a store whose replacement has received the later marks.
+    pub fn clear(&self) -> Result<(), EngineError> {
+        self.engine.drop_keyspace(&self.keyspace)
+    }
+
     fn get_record(&self) -> Result<Option<Bytes>, EngineError> {
         if !self.engine.keyspaces()?.contains(&self.keyspace) {
             return Ok(None);

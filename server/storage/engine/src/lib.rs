@@ -37,8 +37,10 @@ pub enum EngineError {
     /// The store is damaged or could not be written. It must not be used any more.
     #[error("the store in {dir} failed: {reason}")]
     Fault { dir: String, reason: String },
-    /// The directory is damaged or does not contain a store. After this error, the caller may rename the directory and
-    /// build a new store. No other error permits that.
+    /// A file cannot be read now. The call had no effect, and may succeed later.
+    #[error("cannot read the store in {dir}: {reason}")]
+    Unreadable { dir: String, reason: String },
+    /// The directory is damaged, unreadable, or does not contain a store. The caller may build a new store beside it.
     #[error("cannot open the store in {dir}: {reason}")]
     Unopenable { dir: String, reason: String },
     /// The store is already open, possibly in another process.
@@ -92,7 +94,7 @@ pub struct ScrubStep {
 pub struct DamageSummary {
     pub files: u64,
     pub last_file: Option<PathBuf>,
-    /// Whether the store cannot tell which values it has lost. It must then be replaced.
+    /// Whether a table and its key list are both unreadable. If that does not end, the store must be replaced.
     pub has_lost_keys: bool,
 }
 
@@ -247,6 +249,21 @@ pub trait Engine: Send + Sync + std::fmt::Debug + 'static {
     fn scrub(&self, position: &ScrubPosition) -> Result<ScrubStep>;
     /// The first keys after `after` whose persisted values are known to be [lost](LOST_VALUE).
     fn lost_values(&self, keyspace: &KeyspaceName, after: &Bytes, limit: usize) -> Result<Vec<Bytes>>;
+    /// Reads the replaced files of lost values again, and returns the pairs that they still have. The keys must ascend.
+    fn find_lost_values(&self, _keyspace: &KeyspaceName, _keys: &[Bytes]) -> Result<Vec<KeyValue>> {
+        Ok(Vec::new())
+    }
+
+    /// Ends the verdicts on files that are readable again, and removes the files that no lost value needs.
+    fn review_damage(&self) -> Result<()> {
+        Ok(())
+    }
+
+    /// Fails if a write has failed, so that the store accepts no more changes.
+    fn check_fault(&self) -> Result<()> {
+        Ok(())
+    }
+
     fn damage(&self) -> DamageSummary;
     fn disk_bytes(&self) -> Result<u64>;
     /// Reads the beginning of each file.

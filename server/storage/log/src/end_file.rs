@@ -38,7 +38,7 @@ pub struct LogEnd {
 
 impl LogEnd {
     pub fn path(log_dir: &Path) -> PathBuf {
-        log_dir.with_extension("end")
+        log_dir.with_added_extension("end")
     }
 
     /// Returns `None` if the file is missing or damaged.

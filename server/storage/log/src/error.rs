@@ -27,6 +27,11 @@ pub enum LogError {
     SegmentMissing { path: PathBuf },
     #[error("{path} lacks records that this node has written", path = path.display())]
     Outdated { path: PathBuf },
+    #[error(
+        "{path} is damaged or unreadable, and still lacks records of the earlier log in {aside}",
+        path = path.display(), aside = aside.display()
+    )]
+    RepairUnfinished { path: PathBuf, aside: PathBuf },
     #[error("{path} is not a valid name of a segment", path = path.display())]
     UnknownFile { path: PathBuf },
     #[error("the next entry must have index {expected}, not {found}")]
@@ -95,7 +100,7 @@ pub enum LogDamage {
 }
 
 impl LogError {
-    pub(crate) fn io(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
+    pub fn io(doing: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
         move |error| Self::Io { doing, path: path.to_owned(), kind: error.kind(), text: error.to_string() }
     }
 

@@ -63,6 +63,6 @@ pub use error::{LogDamage, LogError};
 pub use log::Log;
 pub use notes::LostRecords;
 pub use options::LogOptions;
-pub use salvage::{DamagedLog, decrypted_records};
+pub use salvage::{DamagedLog, aside_dir, decrypted_records, finish_replacement, remove_aside};
 pub use state::{LogCallback, LogSpace, LogStats};
 pub use verify::VerifiedSegment;

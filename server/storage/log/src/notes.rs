@@ -52,7 +52,13 @@ impl LostRecords {
     /// Returns `None` if nothing is lost.
     pub fn read(files: &dyn Files, log_dir: &Path) -> Result<Option<Self>, LogError> {
         let path = Self::path(log_dir);
-        if !files.exists(&path).map_err(LogError::io("looking for", &path))? {
+        // Unlike a search for the file, this fails if the whole directory is missing.
+        if !files
+            .list(log_dir)
+            .map_err(LogError::io("listing", log_dir))?
+            .iter()
+            .any(|name| name == LOST_FILE)
+        {
             return Ok(None);
         }
         let decode = |fields: &mut FixedFieldReader<'_>| match (fields.u64()?, fields.log_id()?) {

@@ -116,7 +116,7 @@ impl Segment {
         remove_if_exists(files, &unfinished)?;
         let file = fill(files, &unfinished, &header, preallocation).map_err(|error| {
             // Remove the unfinished file to free its disk space.
-            let _ = files.remove(&unfinished);
+            let _ = files.remove_file(&unfinished);
             match error {
                 LogError::Io { kind: io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded, .. } => {
                     LogError::Full { dir: dir.to_owned(), needed: u64::from(header.size) }
@@ -189,8 +189,9 @@ impl Segment {
         LogError::io(doing, &self.path)
     }
 
+    /// No failed read stops the log. Its users try again, or ask other members.
     pub(crate) fn read(&self, at: u32, bytes: &mut [u8]) -> Result<(), LogError> {
-        self.file.read_exact_at(bytes, u64::from(at)).map_err(LogError::reading(&self.path, at))
+        self.file.read_exact_at(bytes, u64::from(at)).map_err(|_| self.damaged(at, LogDamage::Unreadable))
     }
 }
 
@@ -199,7 +200,7 @@ pub(crate) fn cipher_of(files: &dyn Files, path: &Path, id: SegmentId) -> Option
 }
 
 pub(crate) fn remove_if_exists(files: &dyn Files, path: &Path) -> Result<(), LogError> {
-    match files.remove(path) {
+    match files.remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(LogError::io("removing", path)(error)),
         _ => Ok(()),
     }

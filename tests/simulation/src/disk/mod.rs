@@ -260,7 +260,7 @@ impl Files for Disk {
         Ok(())
     }
 
-    fn remove(&self, path: &Path) -> io::Result<()> {
+    fn remove_file(&self, path: &Path) -> io::Result<()> {
         let mut state = self.begin_change()?;
         state.names.get(path).ok_or(ErrorKind::NotFound)?;
         state.release(path)?;

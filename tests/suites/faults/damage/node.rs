@@ -12,6 +12,7 @@ use elastickv_tests::wait::{self, TIMEOUT};
 use elastickv_tests::{ports, workspace};
 
 use super::template::{Template, copy};
+use crate::keys::common::WAITING_FOR_FILES;
 
 /// Error reasons of a node that is still starting. The reason is empty if the node does not listen yet or is shutting
 /// down.
@@ -26,7 +27,7 @@ pub enum DamageOutcome {
     Correct,
     /// The node refused to start and named the damaged file.
     Refused,
-    /// The node started, and a request failed with an error that names the damaged file.
+    /// The node runs, and a request failed with an error that names the damaged file. The node may be waiting for it.
     RefusedAtRead,
     /// The node says that its log has lost records, and waits for `cluster recover`.
     NeedsRecovery,
@@ -126,7 +127,10 @@ impl TestNode {
         let scan = || async {
             match (client.scan_all(Consistency::Linearizable).await, self.process.ended()) {
                 (Err(error), None) if TRANSIENT_ERRORS.contains(&error.reason.as_str()) => {
-                    let groups = client.describe().await?.groups;
+                    let groups = match client.describe().await {
+ Err(waits) if waits.to_string().contains(WAITING_FOR_FILES) => return Ok(Some((Err(waits), None))),
+ described => described?.groups,
+};
                     let needs_recovery =
                         groups.iter().any(|group| group.obstacle.contains("cluster recover"));
                     if needs_recovery { Ok(None) } else { Err(error.into()) }

@@ -51,6 +51,7 @@ pub(super) fn copy(from: &Path, to: &Path) -> Result<()> {
 }
 
 const STORE: &str = "groups/1/state";
+const NEW_STORE: &str = "groups/1/state.new";
 const LOG: &str = "groups/1/log";
 
 fn hash_of(what: &(impl Hash + ?Sized)) -> u64 {
@@ -63,14 +64,15 @@ fn hash_of(what: &(impl Hash + ?Sized)) -> u64 {
 /// entries, and all other files. The files of the store and the log are not hashed directly, because crash recovery can
 /// change their bytes.
 fn contents(dir: &Path) -> Result<BTreeMap<PathBuf, u64>> {
-    let (state, log) = (dir.join(STORE), dir.join(LOG));
+    
     let scratch = tempfile::tempdir_in(dir.parent().context("no parent")?)?;
     let copied = scratch.path().join("copy");
     copy(dir, &copied)?;
     let files = kek::files_of(&copied)?;
     let mut found = pairs(files.clone(), &copied.join(STORE))?;
-    found.extend(entries(files, &copied.join(LOG))?);
-    add_files(dir, &[state, log], &mut found)?;
+    found.extend(pairs(files.clone(), &copied.join(NEW_STORE))?);
+found.extend(entries(files, &copied.join(LOG))?);
+    add_files(dir, &[STORE, NEW_STORE, LOG].map(|part| dir.join(part)), &mut found)?;
     Ok(found)
 }
 

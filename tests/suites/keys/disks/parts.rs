@@ -1,5 +1,5 @@
 //! Each part of a data directory can be current, old or missing, and this test tries all combinations. The member must
-//! either serve all data or refuse to start with a specific error. It must never use the same epoch in two runs.
+//! either serve all data, or refuse to start or wait with a specific error. It must never use the same epoch in two runs.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,7 +15,8 @@ use elastickv_tests::wait::{self, TIMEOUT};
 
 use super::{EXIT_NOT_ADMITTED, LOG, STORE, copy, encrypted_cluster};
 use crate::keys::common::{
-    EXIT_START_REFUSED, any_follower, leader_client, log_since_start, logged_error, put, stop,
+    EXIT_START_REFUSED, WAITING_FOR_FILES, any_follower, leader_client, log_since_start, logged_error, put,
+    stop,
 };
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -70,8 +71,8 @@ fn place_part(part: &str, from: Option<&PathBuf>, to: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Start the member, and wait until it serves requests or refuses to start. If it refuses, this function returns the
-/// name of the error.
+/// Start the member, and wait until it serves requests or refuses to start. If it refuses or waits for a missing
+/// directory, this function returns the error.
 async fn start(cluster: &Cluster, index: NodeIndex) -> Result<Option<String>> {
     let node = cluster.node(index);
     let committed_index = control_group(&leader_client(cluster).await?.describe().await?)?.committed_index;
@@ -85,7 +86,13 @@ async fn start(cluster: &Cluster, index: NodeIndex) -> Result<Option<String>> {
             ensure!(refused && !name.is_empty(), wait::PermanentError(end));
             return Ok(Some(name));
         }
-        let response = node.client().describe().await?;
+        let response = match node.client().describe().await {
+            Err(error) if error.to_string().contains(WAITING_FOR_FILES) => {
+                node.process.kill()?;
+                return Ok(Some(error.to_string()));
+            }
+            response => response?,
+        };
         let reasons: Vec<_> = response.reasons.iter().map(|reason| reason.message.as_str()).collect();
         ensure!(response.ready, "not ready: {reasons:?}");
         ensure!(control_group(&response)?.applied_index >= committed_index, "not all entries are applied");

@@ -3,11 +3,13 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_consensus::LostRecords;
 use elastickv_fsm::{Catalog, StaleKeys, Transfer};
 use elastickv_store::{Call, Group, Procedure, StoreError};
+use elastickv_sys::task;
 use elastickv_types::{
     FullNodeId, GroupId, LogId, MoveId, NodeName, Span, SpanSet, Term, Timestamp, TransactionId,
 };
@@ -18,6 +20,7 @@ use super::Balancer;
 use crate::{LocalNode, RangesError};
 
 const MAX_REPORTED_KEYS: usize = 100;
+const OLD_LOG_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub struct Assessment {
@@ -34,6 +37,8 @@ pub struct DamagedGroup {
     /// The replica with the longest log. `None` if no replica is left.
     pub source: Option<NodeName>,
     pub(super) survivors: BTreeSet<FullNodeId>,
+    /// The members that cannot open their replica, and keep trying.
+    pub(super) broken: BTreeSet<FullNodeId>,
     pub(super) highest_term: Term,
     /// The members whose log has lost its vote.
     pub(super) without_vote: Vec<FullNodeId>,
@@ -103,6 +108,11 @@ impl Procedure for Inspect {
     type Response = MemberFacts;
 
     async fn execute(&self, Call { router, .. }: Call<'_>, (): &()) -> Result<MemberFacts, StoreError> {
+        // An old log may have become readable since its last check. The tasks continue after the timeout.
+        let handles = router.groups().all().into_iter().map(|group| group.handle().clone());
+        let lacking = handles.filter(|group| group.lost_records().is_some() && !group.has_quorum());
+        let reads = join_all(lacking.map(|group| task::spawn(async move { group.use_old_log().await })));
+        drop(tokio::time::timeout(OLD_LOG_TIMEOUT, reads).await);
         Ok(MemberFacts {
             running: router
                 .groups()
@@ -161,7 +171,8 @@ impl Balancer {
         let Some((group, node)) = &assessment.opening else { return Ok(assessment) };
         Err(refused(format!(
             "{node} is still opening its replica of group {group}, which may have the newest data; \
-             if its log says that the store is lost, stop it, move its directory groups/{group} away, and start it"
+             if `doctor` says that it keeps an unreadable store, repair its disk; to give that store up, stop the node, \
+             move groups/{group} out of its data directory, and start it"
         )))
     }
 
@@ -202,7 +213,7 @@ impl Balancer {
             return Err(RangesError::UnknownMember(name.clone()));
         }
         let (inspect, all) = (Inspect(self.parts.reporter.node.clone()), store.members());
-        let timeout = control.config().longest_election_timeout().max(std::time::Duration::from_secs(2));
+        let timeout = control.config().longest_election_timeout().max(2 * OLD_LOG_TIMEOUT);
         let answers =
             join_all(all.iter().map(|member| store.call_member(&inspect, member.id, &(), timeout))).await;
         let mut members = Members::new();
@@ -261,6 +272,11 @@ fn assess_group(
     let damage = is_damaged.then(|| DamagedGroup {
         source: source.map(|(_, name, _)| name.clone()),
         survivors: complete.map(|(id, ..)| id).collect(),
+        broken: members
+            .iter()
+            .filter(|(_, (_, facts))| facts.broken.contains(&group))
+            .map(|(id, _)| *id)
+            .collect(),
         without_vote: replicas
             .clone()
             .filter(|(_, _, replica)| matches!(replica.lost_entries, Some(LostEntries::AndVote)))

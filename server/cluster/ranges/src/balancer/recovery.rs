@@ -105,8 +105,15 @@ impl Balancer {
         }
         for (&group, damage) in assessment.groups.iter().filter(|(group, _)| **group != GroupId::CONTROL) {
             match &damage.source {
-                Some(source) => force(&self.parts.store, group, source, damage).await?,
-                None => leader.remove_all_replicas(group).await?,
+                Some(source) => {
+                    // If their files became readable, they could elect a second leader.
+                    leader.remove_replicas(group, |node| damage.broken.contains(node)).await?;
+                    force(&self.parts.store, group, source, damage).await?
+                }
+                None => {
+                    tracing::warn!(%group, "a recovery gives up a group that has no replica left");
+                    leader.remove_replicas(group, |_| true).await?
+                }
             }
         }
         leader.end_all_moves().await?;
@@ -145,10 +152,13 @@ impl ControlLeader {
         Ok(groups.values().fold(SpanSet::default(), |all, group| all.union(&group.stale_keys())))
     }
 
-    async fn remove_all_replicas(&self, group: GroupId) -> Result<(), RangesError> {
-        tracing::warn!(%group, "a recovery gives up a group that has no replica left");
+    async fn remove_replicas(
+        &self,
+        group: GroupId,
+        is_lost: impl Fn(&FullNodeId) -> bool,
+    ) -> Result<(), RangesError> {
         let replicas = self.catalog().groups.get(&group).map_or_default(|it| it.replicas.clone());
-        for (node, replica) in replicas {
+        for (node, replica) in replicas.into_iter().filter(|(node, _)| is_lost(node)) {
             self.propose(CatalogCommand::RemoveReplica { group, node, replica: replica.id }).await?;
         }
         Ok(())

@@ -148,7 +148,7 @@ impl SidecarFile {
     /// Removes the backups durably.
     pub fn remove_asides(&self) -> Result<Vec<String>> {
         let removed = self.backup_names().and_then(|names| {
-            names.iter().try_for_each(|name| self.files.remove(&self.dir.join(name)))?;
+            names.iter().try_for_each(|name| self.files.remove_file(&self.dir.join(name)))?;
             if !names.is_empty() {
                 self.files.sync_dir(&self.dir)?;
             }

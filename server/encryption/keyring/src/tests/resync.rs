@@ -40,7 +40,7 @@ fn node_with_a_fixed_salt() -> Node {
 fn lose(node: &Node, loss: Loss, older: &[u8]) {
     let path = node.sidecar_path();
     match loss {
-        Loss::Gone => node.files.remove(&path).unwrap(),
+        Loss::Gone => node.files.remove_file(&path).unwrap(),
         Loss::Damaged => atomic_file::replace(&*node.files, &path, b"{ \"version\": 1,").unwrap(),
         Loss::Older => atomic_file::replace(&*node.files, &path, older).unwrap(),
         Loss::Foreign => {
@@ -232,7 +232,7 @@ fn run_unregistered(remaining: Remaining, loss: Loss) -> Recorder {
     lose(&node, loss, &older);
     match remaining {
         Remaining::StoreAndLog => {}
-        Remaining::LogOnly => node.files.remove(&node.root.join("store-load")).unwrap(),
+        Remaining::LogOnly => node.files.remove_file(&node.root.join("store-load")).unwrap(),
         Remaining::WithoutEpochs => ["store-load", "log-load"].into_iter().for_each(|name| {
             let record = node.load_mark_file(name).read().unwrap().unwrap();
             node.load_mark_file(name).write(record.mark.into()).unwrap();

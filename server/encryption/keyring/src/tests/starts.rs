@@ -135,7 +135,7 @@ fn an_interrupted_start_is_continued_with_the_same_epoch() {
     }
     node.load_mark_file("log-load").write(settled(1).into()).unwrap();
     assert!(matches!(node.start(), Err(KeyringError::PartsRolledBack { parts: MismatchedParts::Log })));
-    node.files.remove(&at("log-load")).unwrap();
+    node.files.remove_file(&at("log-load")).unwrap();
     assert!(matches!(node.start(), Err(KeyringError::PartsRolledBack { parts: MismatchedParts::Log })));
 }
 
@@ -208,7 +208,7 @@ fn a_lost_store_is_accepted_but_a_lost_log_is_refused() {
     let (files, _) = started(2);
     let without = |names: &[&str]| {
         let files = files.copy();
-        names.iter().for_each(|name| elastickv_sys::files::Files::remove(&*files, &at(name)).unwrap());
+        names.iter().for_each(|name| elastickv_sys::files::Files::remove_file(&*files, &at(name)).unwrap());
         Node::new(files, 9).start().map(drop)
     };
     assert_eq!(without(&["store-load"]), Ok(()));

@@ -74,7 +74,7 @@ fn paths(stem: &Path) -> [PathBuf; 2] {
 }
 
 pub(super) fn remove(files: &dyn Files, stem: &Path) -> io::Result<()> {
-    paths(stem).iter().try_for_each(|path| match files.remove(path) {
+    paths(stem).iter().try_for_each(|path| match files.remove_file(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         result => result,
     })

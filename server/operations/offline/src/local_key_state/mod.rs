@@ -17,6 +17,7 @@ use elastickv_types::{ClusterId, FullNodeId, GroupId, LogIndex};
 
 use crate::data_dir::DataDir;
 use used_epochs::UsedEpochs;
+use elastickv_datadir::{new_state_dir, state_dir};
 
 /// The part of a sidecar that comes from the replicated state.
 #[derive(Clone, Debug)]
@@ -72,7 +73,7 @@ pub enum StoreProblem {
     Encrypted,
     #[error("{} does not exist", dir.display())]
     Missing { dir: PathBuf },
-    /// The store cannot be opened. At its next start, the server renames this store and creates a new store.
+    /// The store cannot be opened. At its next start, the server builds a new store beside it.
     #[error(transparent)]
     Unopenable(EngineError),
     /// The store opens, but its data is damaged. The server does not start with this store.
@@ -149,23 +150,20 @@ impl LocalKeyState {
         dir: &DataDir,
         group: GroupId,
     ) -> Result<Option<StoreProblem>, LocalKeyStateError> {
-        let engine = match open_store(dir, group)? {
-            Ok(engine) => engine,
-            Err(problem) => return Ok(Some(problem)),
-        };
+        let (engine, problem) = open_store_or_replacement(dir, group)?;
+let Some(engine) = engine else { return Ok(problem) };
         let applied = match StoredGroup::read(group, &engine, &dir.files, &dir.group_dir(group)) {
             Ok(stored) => stored.applied,
             Err(error @ PerformError::Engine(_)) => return Err(error.into()),
             Err(error) => return Ok(Some(StoreProblem::Unreadable(error))),
         };
         self.used_epochs.scan_rows(&engine, group, applied.generation)?;
-        self.damaged_files.extend(engine.damage().last_file);
-        Ok(None)
+        self.damaged_files.extend(engine.damage().last_file); Ok(problem)
     }
 
     fn read_control_group(dir: &DataDir) -> Result<Self, LocalKeyStateError> {
-        let without_store = |engine, problem| {
-            let (store_problem, used_epochs) = (Some(problem), UsedEpochs::read(dir, None)?);
+        let without_store = |engine, store_problem| {
+            let used_epochs = UsedEpochs::read(dir, None)?;
             Ok(Self {
                 engine,
                 replicated: Default::default(),
@@ -176,14 +174,12 @@ impl LocalKeyState {
                 damaged_files: Vec::new(),
             })
         };
-        let engine = match open_store(dir, GroupId::CONTROL)? {
-            Ok(engine) => engine,
-            Err(problem) => return without_store(None, problem),
-        };
+        let (engine, problem) = open_store_or_replacement(dir, GroupId::CONTROL)?;
+let Some(engine) = engine else { return without_store(None, problem) };
         let stored = match StoredGroup::read(GroupId::CONTROL, &engine, &dir.files, &dir.control_dir()) {
             Ok(stored) => stored,
             Err(error @ PerformError::Engine(_)) => return Err(error.into()),
-            Err(error) => return without_store(Some(engine), StoreProblem::Unreadable(error)),
+            Err(error) => return without_store(Some(engine), Some(StoreProblem::Unreadable(error))),
         };
         let keys_in = |state| ReplicatedKeyTable::of(state, dir.cluster(), dir.identity().node.full_id());
         let replicated = match (keys_in(&stored.applied.state)?, &stored.snapshot) {
@@ -191,7 +187,7 @@ impl LocalKeyState {
             (None, Some(head)) => keys_in(&head.applied.state)?.map(|keys| (keys, KeyTableSource::Snapshot)),
             (None, None) => None,
         };
-        let store_problem = replicated.is_none().then_some(StoreProblem::NoKeys);
+        let store_problem = problem.or(replicated.is_none().then_some(StoreProblem::NoKeys));
         let used_epochs = UsedEpochs::read(dir, Some((&engine, stored.applied.generation)))?;
         let (contradiction, data_group_problems) = (contradiction(dir, &stored), BTreeMap::new());
         Ok(Self {
@@ -220,16 +216,23 @@ fn contradiction(dir: &DataDir, stored: &StoredGroup) -> Option<String> {
     }
 }
 
-/// Opens the store of a group, or returns the reason why it is not available.
-pub(crate) fn open_store(
+/// Opens the store that the server would use. If that is an unfinished replacement or none, the problem says why.
+fn open_store_or_replacement(
     dir: &DataDir,
     group: GroupId,
-) -> Result<Result<SharedEngine, StoreProblem>, LocalKeyStateError> {
-    let state = elastickv_datadir::state_dir(&dir.group_dir(group));
+) -> Result<(Option<SharedEngine>, Option<StoreProblem>), LocalKeyStateError> {
+    let group_dir = dir.group_dir(group);
+    Ok(match open_store(dir, state_dir(&group_dir))? {
+        Ok(engine) => (Some(engine), None),
+        Err(problem) => (open_store(dir, new_state_dir(&group_dir))?.ok(), Some(problem)),
+    })
+}
+
+fn open_store(dir: &DataDir, state: PathBuf) -> Result<Result<SharedEngine, StoreProblem>, LocalKeyStateError> {
     if !dir.files.exists(&state)? {
         return Ok(Err(StoreProblem::Missing { dir: state }));
     }
-    let options = LsmOptions { files: dir.files.clone(), ..LsmOptions::default() };
+let options = LsmOptions { files: dir.files.clone(), ..LsmOptions::default() };
     match LsmEngine::open(&state, options) {
         Ok(engine) => Ok(Ok(Arc::new(engine))),
         Err(error @ EngineError::Unopenable { .. }) => Ok(Err(StoreProblem::Unopenable(error))),

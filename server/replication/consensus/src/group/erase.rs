@@ -50,6 +50,8 @@ pub enum EraseError {
     /// A member still needs the entries, or the disk is too full to record the purge.
     #[error("the log files still start at index {first}, but must start after {end}")]
     NotPurged { first: LogIndex, end: LogIndex },
+    #[error("the replica still needs its old log, because it has not caught up since the repair")]
+    OldLogNeeded,
     #[error("the group has stopped: {0}")]
     Stopped(String),
 }
@@ -181,6 +183,9 @@ impl GroupHandle {
     }
 
     fn remove_leftovers(&self, keeps_evidence: bool) -> Result<Vec<String>, EraseError> {
+        if self.lost_records().is_some() {
+            return Err(EraseError::OldLogNeeded);
+        }
         let mut removed =
             self.inner.snapshots.remove_leftovers(keeps_evidence).map_err(TakeSnapshotError::from)?;
         removed.extend(self.inner.snapshots.remove_set_aside_stores().map_err(TakeSnapshotError::from)?);
@@ -194,7 +199,8 @@ impl GroupHandle {
     /// list. Otherwise the caller could wrongly conclude that no files are left.
     pub fn leftovers(&self) -> Vec<String> {
         let failed = |error: &dyn std::fmt::Display| vec![error.to_string()];
-        let stores = self.inner.snapshots.set_aside_stores().unwrap_or_else(|error| failed(&error));
+        let mut stores = self.inner.snapshots.set_aside_stores().unwrap_or_else(|error| failed(&error));
+        stores.extend(self.lost_records().map(|_| "log.aside".to_owned()));
         let mut snapshots = self.inner.snapshots.leftovers().unwrap_or_else(|error| failed(&error));
         if self.inner.replica.is_data_group() {
             // Transfers are routine here, and `snapshot_key_version` covers them. The control group reports sidecars.

@@ -8,18 +8,20 @@
 use std::time::Duration;
 
 use elastickv_log::{LogError, LostRecords, Vote};
+use elastickv_sys::backoff::Backoff;
 use elastickv_sys::task;
 use elastickv_sys::worker::WorkerError;
 use elastickv_types::{FullNodeId, LogId, LogIndex, Term};
 use futures_util::future::join_all;
 use openraft::raft::VoteRequest;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::{GroupHandle, InboundError};
 use crate::convert;
 use crate::peer_transport::{VoteAnswer, VoteCall};
 
-const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+const MAX_READ_INTERVAL: Duration = Duration::from_secs(10);
 /// The last index of a log whose end is unknown.
 const UNKNOWN_INDEX: LogIndex = LogIndex::new(u64::MAX / 2);
 const NO_VOTE: Vote = Vote { term: Term::new(0), voted_for: None, committed: false };
@@ -52,7 +54,9 @@ impl GroupHandle {
         if matches!(lost, LostRecords::Entries { last } if call.last_log >= Some(last)) {
             return None;
         }
-        let vote = self.inner.log.vote().unwrap_or(NO_VOTE);
+        let mut vote = self.inner.log.vote().unwrap_or(NO_VOTE);
+        // The entries of the old log come from a leader that does not exist.
+        vote.committed &= matches!(lost, LostRecords::Entries { .. });
         let last = lost.last().unwrap_or(LogId::new(vote.term, UNKNOWN_INDEX));
         Some(VoteAnswer { vote, granted: false, last_log: self.inner.log.last_id().max(Some(last)) })
     }
@@ -66,11 +70,18 @@ impl GroupHandle {
             let worker = group.worker("lost records");
             // An election that has counted the lost vote must be over.
             sleep(group.config().longest_election_timeout()).await;
+            let mut backoff = Backoff::new(CHECK_INTERVAL, MAX_READ_INTERVAL);
+            let mut next_read = Instant::now();
             while let Some(lost) = group.lost_records() {
-                worker.record_round(match lost {
+                worker.record_step(match lost {
                     LostRecords::Vote { .. } => group.ask_for_terms().await,
-                    LostRecords::Entries { last } => group.finish_if_caught_up(last).await,
+                    LostRecords::Entries { .. } => group.finish_if_caught_up().await,
                 });
+                if !group.has_quorum() && Instant::now() >= next_read {
+                    worker.record_step(group.use_old_log().await);
+                    next_read = Instant::now() + backoff.next_delay();
+                }
+                worker.end_round();
                 sleep(CHECK_INTERVAL).await;
             }
         });
@@ -123,20 +134,22 @@ impl GroupHandle {
         Ok(true)
     }
 
-    async fn finish_if_caught_up(&self, last: LogId) -> Result<(), WorkerError> {
+    pub(super) async fn finish_if_caught_up(&self) -> Result<(), WorkerError> {
+        let _changing = self.inner.lost_records_lock.lock().await;
+        let Some(LostRecords::Entries { last }) = self.lost_records() else { return Ok(()) };
         if self.inner.log.last_id() < Some(last) {
-            return Ok(());
+            return self.remove_old_log_if_full(last).map_err(WorkerError::permanent);
         }
         let (sender, synced) = tokio::sync::oneshot::channel();
         let done = Box::new(move |result| drop(sender.send(result)));
         self.inner.log.append(Vec::new(), done).map_err(WorkerError::permanent)?;
         synced.await.unwrap_or(Err(LogError::Closed)).map_err(WorkerError::permanent)?;
-        self.set_lost_records(None).map_err(WorkerError::permanent)?;
+        self.remove_old_log().and_then(|()| self.set_lost_records(None)).map_err(WorkerError::permanent)?;
         tracing::warn!(group = %self.id(), "the repaired log has caught up");
         Ok(())
     }
 
-    fn set_lost_records(&self, lost: Option<LostRecords>) -> Result<(), LogError> {
+    pub(super) fn set_lost_records(&self, lost: Option<LostRecords>) -> Result<(), LogError> {
         let files = &*self.inner.files;
         let dir = &self.inner.log_dir;
         task::in_place(|| {

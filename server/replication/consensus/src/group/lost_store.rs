@@ -12,7 +12,7 @@ use elastickv_types::LogIndex;
 use super::GroupParts;
 use crate::member::Member;
 use crate::replica::{GroupWaitReason, Replica};
-use crate::snapshots::{Download, SnapshotFile, Snapshots};
+use crate::snapshots::{Download, SnapshotError, SnapshotFile, Snapshots};
 use crate::stored_group::StoredGroup;
 
 #[derive(Debug)]
@@ -42,18 +42,19 @@ impl LostStore {
             .then(|| Self { needed: LogIndex::of(snapshot.last()), sources: members.into_values().collect() })
     }
 
-    /// Returns when one of the members has sent its data.
+    /// Returns when one of the members has sent its data. Fails if the store must be opened again.
     pub(super) async fn download(
         &self,
         parts: &GroupParts,
         replica: &Arc<Replica>,
         snapshots: &Arc<Snapshots>,
-    ) -> SnapshotFile {
+    ) -> Result<SnapshotFile, SnapshotError> {
         let group = parts.group;
         // The delays are long, because each attempt makes a member verify its snapshot.
         let mut backoff = Backoff::new(Duration::from_millis(500), Duration::from_mins(1));
         loop {
             for source in &self.sources {
+                replica.engine.check_fault()?;
                 replica.set_waiting(Some(GroupWaitReason::Copy));
                 let download = Download {
                     snapshots: snapshots.clone(),
@@ -65,7 +66,7 @@ impl LostStore {
                 match download.snapshot(self.needed).await {
                     Ok(file) => {
                         tracing::warn!(%group, from = %source.name, "received the rows of a lost store");
-                        return file;
+                        return Ok(file);
                     }
                     Err(error) => {
                         tracing::warn!(%group, from = %source.name, %error, "cannot get the rows of a lost store yet")

@@ -12,6 +12,7 @@ mod lost_records;
 mod lost_store;
 mod membership;
 mod new_member;
+mod old_log;
 mod open;
 mod propose;
 mod rebuild;
@@ -54,6 +55,7 @@ use crate::log_store::SyncDelay;
 use crate::member::Member;
 use crate::peer_transport::SharedTransport;
 use crate::quorum::Quorum;
+use crate::read_lease::ReadLease;
 use crate::replica::{ReadView, Replica};
 use crate::snapshots::Snapshots;
 use crate::state_machine::StateMachine;
@@ -67,7 +69,7 @@ pub use inbound::{InboundError, SnapshotOfferAnswer};
 pub use lag::Lag;
 pub use lost_records::claimed_last;
 pub use membership::{LeaderTransferError, MemberAdmission, MembershipChange, MembershipChangeError};
-pub(crate) use open::log_dir;
+
 pub use open::{GroupParts, OpenGroupError, PreparedGroup, StartProgress, open_log};
 pub use propose::{ProposalAnswer, ProposalCallback, ProposeError};
 pub use snapshot::{SnapshotTaken, TakeSnapshotError};
@@ -122,6 +124,9 @@ struct GroupInner {
     lost_records: Mutex<Option<LostRecords>>,
     /// Held while the lost vote is replaced.
     lost_records_lock: tokio::sync::Mutex<()>,
+    /// Whether the log that was set aside has given all its records.
+    has_used_old_log: AtomicBool,
+    read_lease: ReadLease,
     file_counts: Mutex<Option<FileCounts>>,
     scrub_stage: Mutex<scrub::ScrubStage>,
     comparison: Mutex<comparison::ComparisonState>,
@@ -307,7 +312,7 @@ impl GroupHandle {
     /// Waits until this node has applied all writes that were acknowledged before this call. A majority confirms that
     /// this node is the leader. Returns the term of that confirmation.
     pub async fn wait_for_acknowledged_writes(&self) -> Result<Term, GroupError> {
-        let confirmed = self.read_index(self.inner.config.safe_read_lease()).await?;
+        let confirmed = self.read_index(self.inner.read_lease.length()).await?;
         tokio::select! {
             biased;
             applied = self.wait_applied(confirmed.index) => applied?,
@@ -550,9 +555,9 @@ impl GroupHandle {
         let persisted = elastickv_sys::task::blocking(move || engine.persist()).await;
         match persisted.map_err(|error| error.to_string())? {
             Ok(()) => {}
-            Err(full @ EngineError::Full { .. }) => {
+            Err(error @ (EngineError::Full { .. } | EngineError::Unreadable { .. })) => {
                 tracing::warn!(
-                    group = self.inner.group.get(), %full,
+                    group = self.inner.group.get(), %error,
                     "the store was not persisted; the log contains all changes"
                 );
             }

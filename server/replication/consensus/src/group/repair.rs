@@ -1,5 +1,6 @@
 //! Gets the values that this replica has lost from the other replicas (ADR 93).
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -96,11 +97,13 @@ impl GroupHandle {
         let mut left = LostRows::default();
         let mut is_intact = true;
         let mut after = Bytes::new();
+        task::in_place(|| replica.engine.review_damage())?;
         while !replica.lacks_rows() {
             let rows = replica.keyspaces.rows(self.applied().generation);
             let mut keys = task::in_place(|| replica.engine.lost_values(&rows, &after, KEYS_PER_SEARCH))?;
             let Some(last) = keys.last() else { break };
             after = last.clone();
+            keys = task::in_place(|| self.repair_from_old_files(keys, pins))?;
             for member in self.other_members() {
                 keys = self.repair_from(&member, &keys, pins).await?;
             }
@@ -121,6 +124,28 @@ impl GroupHandle {
             ..left
         };
         Ok(is_intact)
+    }
+
+    /// The file that has lost a value may be readable again. Returns the keys that are still lost.
+    fn repair_from_old_files(&self, mut keys: Vec<Bytes>, pins: &ReadPins) -> Result<Vec<Bytes>, RowError> {
+        let (replica, own) = (self.replica(), self.applied());
+        // The other members may have copies while these files are unreadable.
+        let found = replica
+            .engine
+            .find_lost_values(&replica.keyspaces.rows(own.generation), &keys)
+            .unwrap_or_default();
+        let mut repaired = BTreeSet::new();
+        for (key, value) in found {
+            if replica.repair_row(&key, CopiedRow::Intact(value), &own, pins)? {
+                repaired.insert(key);
+            }
+        }
+        if !repaired.is_empty() {
+            replica.persist()?;
+            tracing::warn!(group = self.id().get(), rows = repaired.len(), "lost rows are readable again");
+        }
+        keys.retain(|key| !repaired.contains(key));
+        Ok(keys)
     }
 
     /// Returns the keys that are still lost.

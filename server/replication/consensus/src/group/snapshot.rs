@@ -66,7 +66,7 @@ impl GroupHandle {
         self.build_snapshot(self.inner.snapshots.reserve, self.content_to_send()).await
     }
 
-    fn spare_bytes(&self) -> u64 {
+    pub(super) fn spare_bytes(&self) -> u64 {
         self.inner.snapshots.free_bytes().saturating_sub(self.inner.snapshots.reserve)
     }
 

@@ -4,19 +4,21 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use elastickv_datadir::{log_dir, new_state_dir};
 use elastickv_engine::SharedEngine;
-use elastickv_log::{DamagedLog, Log, LogEnd, LogEntry, LogError, LogOptions};
+use elastickv_log::{DamagedLog, Log, LogEnd, LogEntry, LogError, LogOptions, LostRecords};
+use elastickv_sys::backoff::Backoff;
 use elastickv_sys::files::SharedFiles;
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_sys::task;
-use elastickv_types::{FullNodeId, GroupId};
+use elastickv_types::{FullNodeId, GroupId, LogId};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::copies::{self, EntriesRequest, EntriesResponse};
 use crate::config::GroupConfig;
 use crate::entry;
-use crate::group::{OpenGroupError, log_dir};
+use crate::group::OpenGroupError;
 use crate::member::Membership;
 use crate::peer_transport::SharedTransport;
 use crate::stored_group::StoredGroup;
@@ -24,6 +26,7 @@ use crate::stored_group::StoredGroup;
 /// How long to wait for the members that do not answer, while the group has no leader.
 const MAX_WAIT: Duration = Duration::from_mins(1);
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+const MAX_READ_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 pub enum OpenedLog {
@@ -33,15 +36,51 @@ pub enum OpenedLog {
 
 #[derive(Debug)]
 pub struct LogRepair {
-    group: GroupId,
-    files: SharedFiles,
-    dir: PathBuf,
-    options: LogOptions,
+    location: LogLocation,
     log: Mutex<DamagedLog>,
+    /// The directory of the log is missing, or the store is being replaced. Either may have what the remains lack.
+    may_have_other_copy: bool,
     /// The newest membership that is left.
     pub membership: Membership,
     /// The first damage that was found.
     pub damage: LogError,
+}
+
+#[derive(Debug)]
+struct LogLocation {
+    group: GroupId,
+    files: SharedFiles,
+    dir: PathBuf,
+    options: LogOptions,
+    /// The last entry that the store or a snapshot has.
+    covered: Option<LogId>,
+}
+
+impl LogLocation {
+    fn open(&self) -> Result<Log, LogError> {
+        let Self { group, files, dir, options, covered } = self;
+        elastickv_log::finish_replacement(&**files, dir)?;
+        let has_existed = covered.is_some() || exists(files, &LogEnd::path(dir))?;
+        if has_existed && !exists(files, dir)? {
+            return Err(LogError::SegmentMissing { path: dir.clone() });
+        }
+        let end = LogEnd::read(&**files, dir)?.filter(|end| end.is_final);
+        let log = Log::open(files.clone(), dir, *group, options.clone())?;
+        let is_behind = |end: LogEnd| {
+            log.last_id() < Some(end.last) || log.vote().map(|it| it.term) < Some(end.vote.term)
+        };
+        let is_emptied = log.vote().is_none() && log.last_id().is_none();
+        // Without a known loss, a log that is behind the store is refused later. The store may be the wrong part.
+        let lacks_stored_entries = log.last_id() < *covered && LostRecords::read(&**files, dir)?.is_some();
+        if covered.is_some() && (is_emptied || lacks_stored_entries || end.is_some_and(is_behind)) {
+            return Err(LogError::Outdated { path: dir.clone() });
+        }
+        Ok(log)
+    }
+}
+
+fn exists(files: &SharedFiles, path: &Path) -> Result<bool, LogError> {
+    files.exists(path).map_err(LogError::io("looking for", path))
 }
 
 impl OpenedLog {
@@ -53,25 +92,21 @@ impl OpenedLog {
         engine: &SharedEngine,
         config: &GroupConfig,
     ) -> Result<Self, OpenGroupError> {
+        let (covered, mut membership) = StoredGroup::read(group, engine, files, group_dir)?.newest();
         let dir = log_dir(group_dir);
-        let stored = StoredGroup::read(group, engine, files, group_dir)?;
-        let (covered, mut membership) = stored.newest();
-        let end = LogEnd::read(&**files, &dir)?.filter(|end| end.is_final);
-        // A log that is only behind the store is refused later, because the store may be the wrong part.
-        let is_outdated = |log: &Log| {
-            let is_behind = |end: LogEnd| {
-                log.last_id() < Some(end.last) || log.vote().map(|it| it.term) < Some(end.vote.term)
-            };
-            let is_emptied = log.vote().is_none() && log.last_id().is_none();
-            covered.is_some() && (is_emptied || end.is_some_and(is_behind))
+        let location = LogLocation {
+            group,
+            files: files.clone(),
+            dir: dir.clone(),
+            options: config.log.clone(),
+            covered,
         };
-        let (damage, is_outdated) = match Log::open(files.clone(), &dir, group, config.log.clone()) {
-            Ok(log) if is_outdated(&log) => (LogError::Outdated { path: dir.clone() }, true),
+        let damage = match location.open() {
             Ok(log) => return Ok(Self::Intact(log)),
-            Err(error) if error.damaged_file().is_some() => (error, false),
+            Err(error) if error.damaged_file().is_some() => error,
             Err(error) => return Err(error.into()),
         };
-        let log = DamagedLog::read(files.clone(), &dir, group, covered, is_outdated)?;
+        let log = DamagedLog::read(files.clone(), &dir, group, covered)?;
         let memberships = log.needed_entries().filter(|entry| !entry::is_command(&entry.payload));
         if let Some(newer) =
             memberships.filter_map(|entry| entry::decode_membership(entry.payload).ok()).last()
@@ -81,17 +116,9 @@ impl OpenedLog {
         if membership.members.is_empty() || SafetyRule::LogRepair.is_disabled() {
             return Err(damage.into());
         }
-        let files = files.clone();
-        let options = config.log.clone();
-        Ok(Self::Damaged(Arc::new(LogRepair {
-            group,
-            files,
-            dir,
-            options,
-            log: log.into(),
-            membership,
-            damage,
-        })))
+        let may_have_other_copy = !exists(files, &dir)? || exists(files, &new_state_dir(group_dir))?;
+        let repair = LogRepair { location, log: log.into(), may_have_other_copy, membership, damage };
+        Ok(Self::Damaged(Arc::new(repair)))
     }
 }
 
@@ -104,23 +131,52 @@ impl LogRepair {
         })
     }
 
-    /// Returns the new log.
+    /// Returns the new log, or the old one if it has become readable.
     pub async fn run(&self, me: FullNodeId, transport: &SharedTransport) -> Result<Log, OpenGroupError> {
-        self.copy_entries(me, transport).await;
+        let LogLocation { group, files, dir, options, .. } = &self.location;
+        tokio::select! {
+            biased;
+            log = self.wait_until_readable() => return Ok(log),
+            () = self.copy_entries(me, transport) => {}
+        }
+        let needs_leader = self.may_have_other_copy && !self.log.lock().is_complete();
+        if needs_leader && !self.has_leader(me, transport).await && !SafetyRule::KeptLogs.is_disabled() {
+            return Err(OpenGroupError::NoOtherCopy(self.damage.clone()));
+        }
         task::in_place(|| {
             let log = self.log.lock();
             if log.is_useless() {
                 return Err(self.damage.clone().into());
             }
-            match log.replace(self.options.clone())? {
-                None => tracing::warn!(group = %self.group, "repaired the log; nothing is lost"),
+            match log.replace(options.clone())? {
+                None => tracing::warn!(%group, "repaired the log; nothing is lost"),
                 Some(lost) => tracing::warn!(
-                    group = %self.group, ?lost,
-                    "the repaired log lacks records; this replica does not lead until it has caught up"
+                    %group, ?lost,
+                    "the repaired log lacks records; this replica keeps the old log, and does not lead until it has caught up"
                 ),
             }
-            Ok(Log::open(self.files.clone(), &self.dir, self.group, self.options.clone())?)
+            Ok(Log::open(files.clone(), dir, *group, options.clone())?)
         })
+    }
+
+    /// The first attempt begins at once.
+    async fn wait_until_readable(&self) -> Log {
+        let mut backoff = Backoff::new(RETRY_INTERVAL, MAX_READ_INTERVAL);
+        while !SafetyRule::KeptLogs.is_disabled() {
+            if let Ok(log) = task::in_place(|| self.location.open()) {
+                tracing::warn!(group = %self.location.group, "the log is readable again");
+                return log;
+            }
+            backoff.sleep().await;
+        }
+        std::future::pending().await
+    }
+
+    /// Whether the group works without this node.
+    async fn has_leader(&self, me: FullNodeId, transport: &SharedTransport) -> bool {
+        let others = self.membership.members.values().filter(|member| member.id() != me);
+        let responses = copies::ask(transport, self.location.group, others, EntriesRequest::NOTHING).await;
+        responses.iter().any(|response| response.has_quorum)
     }
 
     async fn copy_entries(&self, me: FullNodeId, transport: &SharedTransport) {
@@ -132,7 +188,8 @@ impl LogRepair {
             let mut may_wait = false;
             for &last in &wanted {
                 let request = EntriesRequest { first, last };
-                let responses = copies::ask(transport, self.group, others.iter().copied(), request).await;
+                let responses =
+                    copies::ask(transport, self.location.group, others.iter().copied(), request).await;
                 // A leader has all committed entries, and sends them later.
                 may_wait |= responses.len() < others.len() && !responses.iter().any(|it| it.has_quorum);
                 let mut log = self.log.lock();

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use elastickv_log::{Log, LogEntry};
-use elastickv_types::{GroupId, LogId, LogIndex};
+use elastickv_types::{GroupId, LogId, LogIndex, Term};
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 
@@ -40,6 +40,10 @@ pub(super) struct CopiedEntry {
 }
 
 impl EntriesRequest {
+    /// Asks only whether the group has a quorum.
+    pub(super) const NOTHING: Self =
+        Self { first: LogIndex::new(1), last: LogId::new(Term::new(0), LogIndex::new(0)) };
+
     /// `read` returns an entry and the id of its predecessor.
     pub(super) fn answer(self, read: impl Fn(LogId) -> Option<(LogEntry, Option<LogId>)>) -> EntriesResponse {
         let copy = |id: LogId| {

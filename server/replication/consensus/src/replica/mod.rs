@@ -32,6 +32,7 @@ use tokio::sync::watch;
 
 use crate::member::Member;
 use crate::node_keys::{NodeKeys, NodeKeysError};
+use elastickv_mvcc::RowError;
 use gc::{GcFindings, GcProgress};
 use key_version::KeyVersions;
 use lost_rows::CipherWithCopies;
@@ -62,11 +63,43 @@ pub enum GroupWaitReason {
     #[display("waiting for a majority of the members, in order to rebuild the store")]
     Majority,
     #[display(
-        "waiting for a copy of the data from another member, because the store is lost, damaged or outdated"
+        "waiting for a copy of the data from another member, because the store is lost, unreadable or outdated"
     )]
     Copy,
     #[display("waiting for other members, because they may have the entries that its damaged log lacks")]
     LogEntries,
+    #[display("waiting until the files of its store are readable")]
+    Reads,
+}
+
+impl GroupWaitReason {
+    /// `None` if waiting does not end the error.
+    pub(crate) fn of(error: &PerformError) -> Option<Self> {
+        match error {
+            PerformError::Engine(error) | PerformError::Row(RowError::Engine(error)) => {
+                Self::of_engine(error)
+            }
+            PerformError::Row(error) => error.waits_for().map(Self::Key),
+            PerformError::Record { .. } | PerformError::State(_) => None,
+        }
+    }
+
+    pub(crate) fn of_engine(error: &EngineError) -> Option<Self> {
+        match error {
+            EngineError::Full { .. } => Some(Self::DiskSpace),
+            EngineError::Unreadable { .. } => Some(Self::Reads),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn retry_interval(self) -> Duration {
+        Duration::from_millis(match self {
+            Self::Key(_) => 20,
+            // Each attempt reads whole tables.
+            Self::Reads => 250,
+            _ => 50,
+        })
+    }
 }
 
 /// A consistent view of the group's rows.
@@ -118,6 +151,8 @@ pub struct Replica {
     pub(crate) lost_rows: Mutex<LostRows>,
     /// The damaged files outside of the store.
     other_damage: Mutex<elastickv_engine::DamageSummary>,
+    /// A copy of the stored value. Reports of health must not wait for the disk.
+    scrubbed_ms: Mutex<Option<u64>>,
     /// The rows were dropped to make room for a copy. No entry is applied until that copy is installed.
     pub(crate) lacks_rows: watch::Sender<bool>,
     /// A majority has other rows. Nobody may read these rows, but entries are still applied.
@@ -201,6 +236,7 @@ impl Replica {
             copy_requests,
             lost_rows: Mutex::default(),
             other_damage: Mutex::default(),
+            scrubbed_ms: Mutex::default(),
             lacks_rows: watch::Sender::new(lacks_rows),
             is_outvoted: AtomicBool::new(false),
             is_disputed: AtomicBool::new(false),
@@ -228,6 +264,7 @@ impl Replica {
             is_closed: AtomicBool::new(false),
         };
         replica.drop_other_generations()?;
+        replica.load_scrubbed_ms();
         Ok(replica)
     }
 

@@ -54,13 +54,22 @@ impl Replica {
         batch.put(self.keyspaces.meta(), RECORD, record::encode(&progress));
         match self.engine.write(batch) {
             Err(EngineError::Full { .. }) => Ok(None),
-            written => Ok(written.map(|()| Some(step.bytes))?),
+            written => {
+                written?;
+                *self.scrubbed_ms.lock() = progress.ended_ms;
+                Ok(Some(step.bytes))
+            }
         }
     }
 
     /// When the last pass has ended. `None` if that is unknown.
     pub fn scrubbed_ms(&self) -> Option<u64> {
-        self.scrub_progress().ok()?.ended_ms
+        *self.scrubbed_ms.lock()
+    }
+
+    pub(super) fn load_scrubbed_ms(&self) {
+        let ended_ms = self.scrub_progress().ok().and_then(|progress| progress.ended_ms);
+        *self.scrubbed_ms.lock() = ended_ms;
     }
 
     pub fn damaged_files(&self) -> DamageSummary {
@@ -75,7 +84,7 @@ impl Replica {
 
     /// For a file outside of the store.
     pub fn record_damage(&self, file: &Path, cause: &dyn Display) {
-        tracing::error!(group = %self.group, file = %file.display(), %cause, "a file is damaged; check the disk");
+        tracing::error!(group = %self.group, file = %file.display(), %cause, "a file is damaged or unreadable; check the disk");
         let mut damage = self.other_damage.lock();
         damage.files += 1;
         damage.last_file = Some(file.to_owned());

@@ -90,7 +90,7 @@ impl Snapshots {
             Ok(written)
         });
         if written.is_err()
-            && let Err(error) = self.files.remove(&building)
+            && let Err(error) = self.files.remove_file(&building)
         {
             tracing::warn!(
                 %error, file = %building.display(),

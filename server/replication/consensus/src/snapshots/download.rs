@@ -121,6 +121,9 @@ impl Download {
         let at_least = (page.store_bytes / 4 * 3).saturating_sub(received);
         let lacks_space = || check_space(page.store_bytes.saturating_sub(received)).is_err();
         if lacks_space() {
+            if is_dispensable {
+                task::in_place(|| self.snapshots.give_up_old_store())?;
+            }
             self.blocking(|snapshots, _| snapshots.remove_set_aside_stores()).await?;
             if is_dispensable && lacks_space() && self.replica.has_rows_to_drop()? {
                 let old_bytes = self

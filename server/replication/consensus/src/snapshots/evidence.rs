@@ -19,7 +19,7 @@ impl Snapshots {
     pub(crate) fn keep_evidence(&self, replica: &Replica, start: &[u8]) -> Result<PathBuf, SnapshotError> {
         let _building = self.building.lock();
         let path = self.dir.join(format!("{}{DIFFERING}", SnapshotId(self.random.bytes16())));
-        self.write_evidence(replica, start, &path).inspect_err(|_| drop(self.files.remove(&path)))?;
+        self.write_evidence(replica, start, &path).inspect_err(|_| drop(self.files.remove_file(&path)))?;
         self.files.sync_dir(&self.dir).map_err(|error| self.dir_error(error))?;
         Ok(path)
     }

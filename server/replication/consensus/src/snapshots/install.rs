@@ -1,9 +1,8 @@
 //! Installs a snapshot. The rows go into new keyspaces (a new *generation*), and the replica then switches to them.
 
-use elastickv_engine::{Batch, EngineError, KeyValue, KeyspaceName};
+use elastickv_engine::{Batch, KeyValue, KeyspaceName};
 use elastickv_fsm::{
-    AppliedState, PerformError, SnapshotReader, SnapshotSection, StoredRequests, StoredTransactions,
-    read_tables,
+    AppliedState, SnapshotReader, SnapshotSection, StoredRequests, StoredTransactions, read_tables,
 };
 use elastickv_mvcc::RowError;
 use elastickv_sys::{failpoint, task};
@@ -29,7 +28,7 @@ impl Snapshots {
         } else {
             file.filled_at.ok_or(SnapshotError::Replaced)?
         };
-        wait_for_space(replica, || replica.engine.persist())?;
+        wait_for_disk(replica, || replica.engine.persist())?;
         failpoint!(SnapshotFilled);
         self.switch(replica, file, key_version)
     }
@@ -37,7 +36,7 @@ impl Snapshots {
     /// Writes the content of the file to the next generation. Returns the key version of the node before that.
     pub(super) fn fill(&self, replica: &Replica, file: &SnapshotFile) -> Result<LogIndex, SnapshotError> {
         // The next step may remove old keys from the sidecar. So rows that were re-encrypted must be durable first.
-        wait_for_space(replica, || replica.engine.persist())?;
+        wait_for_disk(replica, || replica.engine.persist())?;
         replica.adopt_keys(&file.head.applied.state)?;
         failpoint!(SnapshotKeysAdopted);
         if replica.is_data_group() {
@@ -47,9 +46,9 @@ impl Snapshots {
         let key_version = replica.node_key_version();
         let next = replica.applied().generation.next();
         let (rows, locks) = (replica.keyspaces.rows(next), replica.keyspaces.locks(next));
-        wait_for_space(replica, || replica.drop_other_generations())?;
+        wait_for_disk(replica, || replica.drop_other_generations())?;
         for keyspace in [&rows, &locks] {
-            wait_for_space(replica, || replica.engine.create_keyspace(keyspace))?;
+            wait_for_disk(replica, || replica.engine.create_keyspace(keyspace))?;
         }
         let mut reader = SnapshotReader::open(&*self.files, &file.path, self.group)?;
         let mut batch = Batch::default();
@@ -82,7 +81,8 @@ impl Snapshots {
         key_version: LogIndex,
     ) -> Result<(), SnapshotError> {
         let next = replica.applied().generation.next();
-        let tables = read_tables(&*replica.engine.view()?, &replica.keyspaces, next)?;
+        let tables =
+            wait_for_disk(replica, || read_tables(&*replica.engine.view()?, &replica.keyspaces, next))?;
         let head = file.head.clone();
         let applied = AppliedState { generation: next, ..head.applied.clone() };
         // At startup, a store that is ahead of the log is accepted only if the snapshot exists. The switch below can
@@ -90,12 +90,12 @@ impl Snapshots {
         self.make_current(file)?;
         // Garbage collection and rewrites must not run during the switch.
         let latch = replica.latch.hold();
-        wait_for_space(replica, || replica.switch(applied.clone(), head.membership.clone(), tables.clone()))?;
+        wait_for_disk(replica, || replica.switch(applied.clone(), head.membership.clone(), tables.clone()))?;
         replica.begin_generation(key_version);
         failpoint!(SnapshotSwitched);
-        wait_for_space(replica, || replica.engine.persist())?;
+        wait_for_disk(replica, || replica.engine.persist())?;
         failpoint!(SnapshotDurable);
-        wait_for_space(replica, || replica.drop_other_generations())?;
+        wait_for_disk(replica, || replica.drop_other_generations())?;
         drop(latch);
         Ok(())
     }
@@ -141,25 +141,23 @@ fn wait_for_key<T>(replica: &Replica, attempt: impl Fn() -> Result<T, RowError>)
 }
 
 fn write(replica: &Replica, batch: Batch) -> Result<(), SnapshotError> {
-    wait_for_space(replica, || replica.engine.write(batch.clone()))
+    wait_for_disk(replica, || replica.engine.write(batch.clone()))
 }
 
-/// Retries while the disk is full, and reports the wait in the status. Blocks the thread.
-fn wait_for_space<E: Into<SnapshotError>>(
+/// Retries while the disk is full or the store is unreadable, and reports the wait in the status. Blocks the thread.
+fn wait_for_disk<T, E: Into<SnapshotError>>(
     replica: &Replica,
-    attempt: impl Fn() -> Result<(), E>,
-) -> Result<(), SnapshotError> {
+    attempt: impl Fn() -> Result<T, E>,
+) -> Result<T, SnapshotError> {
     loop {
-        match attempt().map_err(E::into) {
-            Err(
-                SnapshotError::Engine(EngineError::Full { .. })
-                | SnapshotError::Perform(PerformError::Engine(EngineError::Full { .. })),
-            ) => replica.set_waiting(Some(GroupWaitReason::DiskSpace)),
-            other => {
-                replica.set_waiting(None);
-                return other;
-            }
-        }
-        task::sleep_blocking(RETRY_INTERVAL);
+        let result = attempt().map_err(E::into);
+        let reason = match &result {
+            Err(SnapshotError::Engine(error)) => GroupWaitReason::of_engine(error),
+            Err(SnapshotError::Perform(error)) => GroupWaitReason::of(error),
+            _ => None,
+        };
+        replica.set_waiting(reason);
+        let Some(reason) = reason else { return result };
+        task::sleep_blocking(reason.retry_interval());
     }
 }

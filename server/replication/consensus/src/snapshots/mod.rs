@@ -61,9 +61,6 @@ const BUILDING: &str = ".building";
 const INCOMING: &str = ".incoming";
 const DAMAGED: &str = ".damaged";
 const DIFFERING: &str = ".differing";
-/// A store that cannot be opened is renamed to a directory with this prefix.
-const SET_ASIDE_PREFIX: &str = "state.aside-";
-
 /// Identifies the exact bytes of a snapshot. Snapshots that two replicas take at the same index have different ids.
 #[derive(
     Clone,
@@ -251,6 +248,8 @@ pub struct Snapshots {
     /// A description of the last damaged snapshot, for error messages.
     damage: Mutex<Option<String>>,
     found_damaged: Mutex<Option<SnapshotId>>,
+    /// The snapshots that could not be read at the start. They keep their names while the replica may need them.
+    unreadable: Mutex<Vec<PathBuf>>,
 }
 
 impl Snapshots {
@@ -285,11 +284,12 @@ impl Snapshots {
             idle_checks: AtomicU64::new(0),
             damage: Mutex::new(None),
             found_damaged: Mutex::new(None),
+            unreadable: Mutex::default(),
         };
         for name in snapshots.files.list(dir).map_err(dir_error)? {
             let path = dir.join(&name);
             if name.ends_with(BUILDING) {
-                snapshots.files.remove(&path).map_err(dir_error)?;
+                snapshots.files.remove_file(&path).map_err(dir_error)?;
             } else if let Some(id) = finished_id(&name) {
                 // The names are sorted by index, so the latest snapshot comes last.
                 snapshots.adopt(id, path)?;
@@ -303,18 +303,23 @@ impl Snapshots {
     }
 
     fn adopt(&self, id: SnapshotId, path: PathBuf) -> Result<(), SnapshotError> {
-        let bytes = self.files.open(&path, OpenMode::Read).and_then(|file| file.len());
-        let bytes = bytes.map_err(|error| self.dir_error(error))?;
         match read_snapshot_head(&*self.files, &path, self.group) {
-            Ok(head) if self.finished_path(&head, id, content_of(&path)) == path => self
-                .make_current(SnapshotFile { id, path, bytes, head, filled_at: None, _received: None })
-                .map(|_| ()),
+            Ok(head) if self.finished_path(&head, id, content_of(&path)) == path => {
+                let bytes = self.files.open(&path, OpenMode::Read).and_then(|file| file.len());
+                let bytes = bytes.map_err(|error| self.dir_error(error))?;
+                self.make_current(SnapshotFile { id, path, bytes, head, filled_at: None, _received: None })
+                    .map(drop)
+            }
             Ok(_) => {
                 let (file, reason) =
                     (path.display().to_string(), "its name does not match its content".to_owned());
-                self.set_aside(&path, &SnapshotFileError::Damaged { file, offset: 0, reason })
+                self.record_unreadable(path, &SnapshotFileError::Damaged { file, offset: 0, reason });
+                Ok(())
             }
-            Err(error) if is_damage(&error) => self.set_aside(&path, &error),
+            Err(error) if is_damage(&error) => {
+                self.record_unreadable(path, &error);
+                Ok(())
+            }
             Err(error) => Err(error.into()),
         }
     }
@@ -333,7 +338,7 @@ impl Snapshots {
         self.idle_checks.store(0, Ordering::Relaxed);
         drop(current);
         if let Some(obsolete) = obsolete.filter(|obsolete| obsolete.path != kept.path) {
-            match self.files.remove(&obsolete.path) {
+            match self.files.remove_file(&obsolete.path) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(self.dir_error(error)),
                 _ => {}
             }
@@ -379,11 +384,20 @@ impl Snapshots {
         self.idle_checks.fetch_add(1, Ordering::Relaxed)
     }
 
-    fn set_aside(&self, path: &Path, damage: &SnapshotFileError) -> Result<(), SnapshotError> {
-        tracing::error!(group = self.group.get(), %damage, "set aside a damaged snapshot");
+    fn record_unreadable(&self, path: PathBuf, damage: &SnapshotFileError) {
         *self.damage.lock() = Some(damage.to_string());
-        let aside = path.with_added_extension(DAMAGED.trim_start_matches('.'));
-        self.rename_durably(path, &aside).map_err(|error| self.dir_error(error))
+        self.unreadable.lock().push(path);
+    }
+
+    /// Call this when the store and the log have proved to be complete without these snapshots.
+    pub(crate) fn set_unreadable_aside(&self) -> Result<(), SnapshotError> {
+        for path in std::mem::take(&mut *self.unreadable.lock()) {
+            let damage = self.damage.lock().clone();
+            tracing::error!(group = self.group.get(), damage, "set aside a damaged snapshot");
+            let aside = path.with_added_extension(DAMAGED.trim_start_matches('.'));
+            self.rename_durably(&path, &aside).map_err(|error| self.dir_error(error))?;
+        }
+        Ok(())
     }
 
     fn rename_durably(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -434,7 +448,7 @@ impl Snapshots {
         let mut names = self.leftovers()?;
         names.retain(|name| !(keeps_evidence && name.ends_with(DIFFERING)));
         for name in &names {
-            self.files.remove(&self.dir.join(name)).map_err(|error| self.dir_error(error))?;
+            self.files.remove_file(&self.dir.join(name)).map_err(|error| self.dir_error(error))?;
         }
         self.files.sync_dir(&self.dir).map_err(|error| self.dir_error(error))?;
         Ok(names)
@@ -448,8 +462,20 @@ impl Snapshots {
     }
 
     pub fn set_aside_stores(&self) -> Result<Vec<String>, SnapshotError> {
-        let names = self.files.list(self.group_dir()).map_err(|error| self.dir_error(error))?;
-        Ok(names.into_iter().filter(|name| name.starts_with(SET_ASIDE_PREFIX)).collect())
+        elastickv_datadir::set_aside_stores(&*self.files, self.group_dir())
+            .map_err(|error| self.dir_error(error))
+    }
+
+    /// Lets [`Self::remove_set_aside_stores`] remove the store that this replica is replacing, if there is one.
+    fn give_up_old_store(&self) -> Result<(), SnapshotError> {
+        let aside = elastickv_datadir::set_store_aside(&*self.files, self.group_dir());
+        if aside.map_err(|error| self.dir_error(error))?.is_some() {
+            tracing::warn!(
+                group = self.group.get(),
+                "a majority has all data, so the old store makes room for its copy"
+            );
+        }
+        Ok(())
     }
 
     pub fn remove_set_aside_stores(&self) -> Result<Vec<String>, SnapshotError> {

@@ -64,7 +64,7 @@ impl Snapshots {
             {
                 return Ok((file, durable));
             }
-            self.files.remove(path)?;
+            self.files.remove_file(path)?;
         }
         Ok((self.files.open(path, OpenMode::New)?, 0))
     }
@@ -73,7 +73,7 @@ impl Snapshots {
         for name in self.files.list(&self.dir).map_err(|error| self.dir_error(error))? {
             let other = name.strip_suffix(INCOMING).is_some_and(|found| parse_id(found) != Some(id));
             if other {
-                self.files.remove(&self.dir.join(name)).map_err(|error| self.dir_error(error))?;
+                self.files.remove_file(&self.dir.join(name)).map_err(|error| self.dir_error(error))?;
             }
         }
         Ok(())
@@ -166,7 +166,7 @@ impl Snapshots {
                 group = self.group.get(), %error,
                 "removing an invalid snapshot that was received"
             );
-            self.files.remove(&transfer.path).map_err(|error| self.dir_error(error))?;
+            self.files.remove_file(&transfer.path).map_err(|error| self.dir_error(error))?;
         }
         checked
     }

@@ -75,7 +75,7 @@ impl ReceivedFiles {
 
     fn remove(&self, path: &Path) {
         let file = path.display();
-        match self.files.remove(path) {
+        match self.files.remove_file(path) {
             Ok(()) => tracing::info!(%file, "removed a received snapshot that is no longer needed"),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => {

@@ -15,7 +15,6 @@ use elastickv_fsm::{
     LogEncryption, MembershipRecord, Payload, PerformError, PlanningRules, SupportedVersions,
     check_entry_header, decode_command, plan,
 };
-use elastickv_keyring::KeyLookupError;
 use elastickv_log::{Log, LogSpace};
 use elastickv_sys::latency::{Stopwatch, WriteStage};
 use elastickv_sys::safety_rules::SafetyRule;
@@ -43,7 +42,6 @@ const BATCHES_PER_RESERVE: u64 = 16;
 const MIN_BATCH_BYTES: u64 = 256 << 10;
 const MAX_BATCH_BYTES: u64 = 4 << 20;
 const SPACE_RETRY_INTERVAL: Duration = Duration::from_millis(50);
-const KEY_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Clone, Debug)]
 pub struct StateMachine {
@@ -82,9 +80,9 @@ impl<'a> PendingBatch<'a> {
         })
     }
 
-    fn decide(&self, id: LogId, form: EntryForm, command: Command) -> io::Result<Decision> {
+    fn decide(&self, id: LogId, form: EntryForm, command: Command) -> Result<Decision, PerformError> {
         let header = EntryHeader { index: id.index, form };
-        plan(self.batch.state(), &self.batch, self.rules, header, command).map_err(|error| fault(id, error))
+        Ok(plan(self.batch.state(), &self.batch, self.rules, header, command)?)
     }
 
     /// An elected leader begins its term with a blank entry. Only a recovery begins one with a membership.
@@ -186,24 +184,14 @@ impl StateMachine {
         let result = match entry.payload {
             EntryPayload::Blank => ApplyResult::default(),
             EntryPayload::Normal(proposal) => {
-                let raft = pending.batch.state().raft.clone();
-                let decision = match self.decode(&raft, id, proposal.0).await? {
-                    DecodedEntry::Decided(decision) => decision,
-                    DecodedEntry::Command(form, command) => {
-                        failpoint!(EntryCommitted, if command.concerns_keys());
-                        failpoint!(MarkerCommitted, if command.is_marker());
-                        pending.decide(id, form, command)?
-                    }
-                };
+                let decision = self.decide(pending, id, proposal.0).await?;
+
                 failpoint!(MisfitMet, if matches!(decision.answer, elastickv_fsm::CommandAnswer::WrongForm(_)));
                 if decision.writes_rows() {
                     self.wait_for_key(id, |_| self.replica.can_write_rows(None)).await?;
                     let open_locks = || pending.batch.open_locks(&decision.actions);
-                    let waits_for = |error: &PerformError| match error {
-                        PerformError::Row(error) => error.waits_for(),
-                        _ => None,
-                    };
-                    self.retry_while_key_is_missing(id, open_locks, waits_for).await?;
+                    self.retry(open_locks, GroupWaitReason::of).await?.map_err(|error| fault(id, error))?;
+
                     pending.uses_replaced_key |= self.replica.uses_replaced_key();
                 }
                 pending.batch.perform(decision.actions).map_err(|error| fault(id, error))?;
@@ -225,6 +213,31 @@ impl StateMachine {
         };
         pending.mark_applied(id, responder, result);
         Ok(())
+    }
+
+    /// Planning reads the store. It consumes the command, so each attempt decodes the entry again.
+    async fn decide(
+        &self,
+        pending: &mut PendingBatch<'_>,
+        id: LogId,
+        payload: Bytes,
+    ) -> io::Result<Decision> {
+        let raft = pending.batch.state().raft.clone();
+        loop {
+            let (form, command) = match self.decode(&raft, id, payload.clone()).await? {
+                DecodedEntry::Decided(decision) => return Ok(decision),
+                DecodedEntry::Command(form, command) => (form, command),
+            };
+            failpoint!(EntryCommitted, if command.concerns_keys());
+            failpoint!(MarkerCommitted, if command.is_marker());
+            match pending.decide(id, form, command) {
+                Err(error) if GroupWaitReason::of(&error) == Some(GroupWaitReason::Reads) => {
+                    self.pause(GroupWaitReason::Reads).await?;
+                    self.replica.set_waiting(None);
+                }
+                decided => return decided.map_err(|error| fault(id, error)),
+            }
+        }
     }
 
     /// Decrypts and decodes an entry. The header is checked first, and an invalid entry is rejected without decryption.
@@ -252,31 +265,28 @@ impl StateMachine {
         id: LogId,
         mut attempt: impl FnMut(&NodeKeys) -> Result<T, NodeKeysError>,
     ) -> io::Result<T> {
-        self.retry_while_key_is_missing(id, || attempt(&self.replica.keys), NodeKeysError::waits_for).await
+        let reason = |error: &NodeKeysError| error.waits_for().map(GroupWaitReason::Key);
+        self.retry(|| attempt(&self.replica.keys), reason).await?.map_err(|error| fault(id, error))
     }
 
-    async fn retry_while_key_is_missing<T, E: std::fmt::Display>(
+    /// Repeats an attempt while its error gives a reason to wait. Meanwhile, the entry is safe in the log.
+    async fn retry<T, E>(
         &self,
-        id: LogId,
         mut attempt: impl FnMut() -> Result<T, E>,
-        waits_for: impl Fn(&E) -> Option<KeyLookupError>,
-    ) -> io::Result<T> {
-        let mut waited = false;
+        reason: impl Fn(&E) -> Option<GroupWaitReason>,
+    ) -> io::Result<Result<T, E>> {
+        let mut has_waited = false;
         loop {
-            match attempt() {
-                Ok(done) => {
-                    if waited {
-                        self.replica.set_waiting(None);
-                    }
-                    return Ok(done);
+            let result = attempt();
+            let Some(reason) = result.as_ref().err().and_then(&reason) else {
+                if has_waited {
+                    self.replica.set_waiting(None);
                 }
-                Err(error) => match waits_for(&error) {
-                    Some(key) => self.replica.set_waiting(Some(GroupWaitReason::Key(key))),
-                    None => return Err(fault(id, error)),
-                },
-            }
-            waited = true;
-            self.pause(KEY_RETRY_INTERVAL).await?;
+                return Ok(result);
+            };
+            drop(result);
+            has_waited = true;
+            self.pause(reason).await?;
         }
     }
 
@@ -304,23 +314,23 @@ impl StateMachine {
         let persist = |replica: &Replica| task::in_place(|| replica.engine.persist());
         if updates.sidecar {
             // The update of the sidecar may remove a replaced key. So all re-encrypted rows must be durable first.
-            self.wait_for_space(persist).await?;
+            self.wait_for_disk(persist).await?;
             failpoint!(SidecarDue);
             let record = || self.replica.keys.record(self.replica.group, &state);
             task::in_place(record).map_err(io::Error::other)?;
             failpoint!(SidecarDurable);
         }
-        self.wait_for_space(|replica| write(replica, batch.clone(), applied.clone(), membership.clone()))
+        self.wait_for_disk(|replica| write(replica, batch.clone(), applied.clone(), membership.clone()))
             .await?;
         failpoint!(BatchWritten, if updates != KeyringUpdates::default());
         if updates.sidecar {
-            self.wait_for_space(persist).await?;
+            self.wait_for_disk(persist).await?;
             failpoint!(BatchDurable);
         } else if is_read_at_startup {
             // The startup checks and the offline commands read the members and the cluster version from the store.
             // However, a full disk must not block a change of the members.
             match persist(&self.replica) {
-                Ok(()) | Err(EngineError::Full { .. }) => {}
+                Ok(()) | Err(EngineError::Full { .. } | EngineError::Unreadable { .. }) => {}
                 Err(error) => return Err(io::Error::other(error)),
             }
         }
@@ -338,21 +348,16 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Retries while the disk is full. Meanwhile, the entry is safe in the log.
-    async fn wait_for_space(&self, attempt: impl Fn(&Replica) -> Result<(), EngineError>) -> io::Result<()> {
-        loop {
-            match attempt(&self.replica) {
-                Ok(()) => return Ok(()),
-                Err(EngineError::Full { .. }) => self.replica.set_waiting(Some(GroupWaitReason::DiskSpace)),
-                Err(error) => return Err(io::Error::other(error)),
-            }
-            self.pause(SPACE_RETRY_INTERVAL).await?;
-        }
+    /// Retries while the disk is full, or the store is unreadable.
+    async fn wait_for_disk(&self, attempt: impl Fn(&Replica) -> Result<(), EngineError>) -> io::Result<()> {
+        self.retry(|| attempt(&self.replica), GroupWaitReason::of_engine).await?.map_err(io::Error::other)
     }
 
     /// Waits before a retry. Fails if the group was closed, or if its rows are dropped.
-    async fn pause(&self, duration: Duration) -> io::Result<()> {
-        tokio::time::sleep(duration).await;
+    async fn pause(&self, reason: GroupWaitReason) -> io::Result<()> {
+        self.replica.set_waiting(Some(reason));
+        tokio::time::sleep(reason.retry_interval()).await;
+
         match self.replica.is_closed.load(Ordering::Relaxed) || self.replica.lacks_rows() {
             true => Err(io::Error::other("the group was closed")),
             false => Ok(()),

@@ -18,6 +18,7 @@ use elastickv_keyring::FileKeys;
 use elastickv_sys::file_encryption::{FileEncryption, RecordCipher};
 use elastickv_sys::files::{DiskSpace, File, FileLock, Files, OpenMode, SharedFiles};
 use elastickv_sys::random::SharedRandom;
+use elastickv_sys::watched_files::ConfirmedReads;
 use elastickv_types::{GroupId, KeyId, StoreId};
 
 use self::pages::PagedFile;
@@ -66,7 +67,7 @@ impl EncryptedFiles {
     /// `None` for a file that is never encrypted in pages.
     fn page_context(&self, path: &Path, label: &[u8]) -> Option<Vec<u8>> {
         let (group, part) = self.place_of(path)?;
-        // A store that is set aside has a longer name.
+        // A store that is being built, or is set aside, has a longer name.
         (part == "snapshots" || part.starts_with("state"))
             .then(|| self.context(ContextKind::Pages, group, label))
     }
@@ -118,8 +119,8 @@ impl Files for EncryptedFiles {
         self.inner.rename(from, to)
     }
 
-    fn remove(&self, path: &Path) -> io::Result<()> {
-        self.inner.remove(path)
+    fn remove_file(&self, path: &Path) -> io::Result<()> {
+        self.inner.remove_file(path)
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
@@ -148,6 +149,10 @@ impl Files for EncryptedFiles {
 
     fn space(&self, path: &Path) -> io::Result<DiskSpace> {
         self.inner.space(path)
+    }
+
+    fn confirm_reads(&self, dir: &Path) -> Option<ConfirmedReads> {
+        self.inner.confirm_reads(dir)
     }
 
     fn simulated_sync_time(&self) -> std::time::Duration {

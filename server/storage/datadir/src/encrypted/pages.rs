@@ -128,11 +128,15 @@ impl PagedFile {
         random: SharedRandom,
     ) -> io::Result<Arc<dyn File>> {
         let mut looks_encrypted = false;
+        let mut read_error = None;
         let searched_pages = if keys.current_key().is_some() { SEARCHED_PAGES } else { 0 };
         for number in 0..searched_pages {
             let mut page = match read_pages(&*inner, number, 1) {
                 Ok(page) if page.is_empty() => break,
-                Err(error) if is_damage(&error) => continue,
+                Err(error) if is_damage(&error) => {
+                    read_error = Some(error);
+                    continue;
+                }
                 page => page?,
             };
             let (Some(key), Some(&header)) = (named_key(&page), page.first_chunk()) else { continue };
@@ -144,6 +148,10 @@ impl PagedFile {
                 let is_accepted = header.starts_with(&MAGIC) || keys.use_plaintext();
                 return Ok(Arc::new(Self::new(inner, is_accepted.then_some(cipher), random)));
             }
+        }
+        // The unread pages may be authentic.
+        if let Some(error) = read_error {
+            return Err(error);
         }
         if !looks_encrypted && !inner.is_empty()? && keys.use_plaintext() {
             return Ok(inner);

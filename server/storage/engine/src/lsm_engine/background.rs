@@ -35,8 +35,8 @@ pub(super) struct BackgroundWork {
     pub(super) compactor: OnDemandThread,
     pub(super) filter_builder: OnDemandThread,
     pub(super) cleaner: OnDemandThread,
-    /// Whether a flush or a compaction has failed because the disk was full.
-    found_disk_full: AtomicBool,
+    /// Whether a flush or a compaction has failed because the disk was full, or because a file was unreadable.
+    has_failed: AtomicBool,
     is_closing: AtomicBool,
 }
 
@@ -97,7 +97,7 @@ impl LsmStore {
             // Memtables of less than the normal size are not flushed, so a very large batch must exceed the limit.
             if self.memtable_bytes.load(Ordering::Relaxed) <= self.options.memtable_bytes {
                 break;
-            } else if self.background.found_disk_full.load(Ordering::Relaxed) || task::is_simulated() {
+            } else if self.background.has_failed.load(Ordering::Relaxed) || task::is_simulated() {
                 self.flush_and_compact()?;
             } else {
                 self.flush_if_due();
@@ -110,7 +110,7 @@ impl LsmStore {
     /// Flushes on the current thread, and then compacts in the background.
     pub(super) fn flush_and_compact(self: &Arc<Self>) -> Result<()> {
         self.flush()?;
-        self.background.found_disk_full.store(false, Ordering::Relaxed);
+        self.background.has_failed.store(false, Ordering::Relaxed);
         self.start_compaction();
         Ok(())
     }
@@ -125,13 +125,13 @@ impl LsmStore {
         let Ok(Some(spare)) = self.disk_reserve.spare_bytes() else { return };
         let max_flush = spare.saturating_sub(self.options.max_memtable_bytes) / SPARE_FLUSHES;
         let is_due = bytes >= normal.min(max_flush);
-        let found_disk_full = self.background.found_disk_full.load(Ordering::Relaxed);
-        if !is_due || (found_disk_full && spare < 2 * bytes) {
+        let has_failed = self.background.has_failed.load(Ordering::Relaxed);
+        if !is_due || (has_failed && spare < 2 * bytes) {
             return;
         }
         let max_runs = MAX_BACKLOG_FACTOR * self.options.flushed_runs;
-        // A flush must not wait for a compaction that lacks disk space.
-        if !found_disk_full && self.trees().values().any(|version| version.levels.flushed.len() >= max_runs) {
+        // A flush must not wait for a compaction that cannot succeed.
+        if !has_failed && self.trees().values().any(|version| version.levels.flushed.len() >= max_runs) {
             return self.start_compaction();
         }
         drop(self.change(|| self.run_on("flush", |work| &work.flusher, Self::flush_and_compact)));
@@ -195,8 +195,8 @@ impl LsmStore {
 
     fn report_failure(&self, work: &str, error: &EngineError) {
         tracing::warn!(%error, "a background {work} failed");
-        if matches!(error, EngineError::Full { .. }) {
-            self.background.found_disk_full.store(true, Ordering::Relaxed);
+        if matches!(error, EngineError::Full { .. } | EngineError::Unreadable { .. }) {
+            self.background.has_failed.store(true, Ordering::Relaxed);
         }
     }
 
@@ -234,7 +234,8 @@ impl LsmStore {
 
     /// While a view stays open, such as that of a copy, each compaction uses more space instead of less.
     pub(super) fn do_views_keep_much_space(&self, tree: &KeyspaceTree) -> Result<bool> {
-        let kept = tree.table_bytes.load(Ordering::Relaxed).saturating_sub(self.levels_of(tree).bytes());
+        let listed = self.levels_of(tree).files().map(|file| file.info.bytes).sum();
+        let kept = tree.table_bytes.load(Ordering::Relaxed).saturating_sub(listed);
         let limit = (self.disk_reserve.spare_bytes()?.unwrap_or(0) / KEPT_SPACE_DIVISOR)
             .max(MIN_KEPT_TABLES * self.options.table_bytes);
         Ok(kept > limit && self.views.lock().oldest().is_some())

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use elastickv_sys::safety_rules::SafetyRule;
@@ -17,8 +18,9 @@ use super::levels::{LAST_LEVEL, Levels, Run, Table, bytes_of};
 use super::options::LsmOptions;
 use super::store::LsmStore;
 use super::strategy::first_level_bytes;
+use super::table::TableFile;
 use super::tree::KeyspaceTree;
-use crate::{Direction, KeyRange, Result};
+use crate::{Direction, KeyRange, LOST_VALUE, Result};
 
 /// A step takes at most this many tables' worth of entries from its source.
 const SOURCE_TABLES_PER_STEP: u64 = 2;
@@ -49,6 +51,8 @@ struct TableChanges {
     /// The new first key of each input table, or `None` if nothing of it is left.
     inputs: BTreeMap<u64, Option<Bytes>>,
     outputs: Run,
+    /// The inputs whose values are not all in the outputs.
+    kept: Vec<Arc<TableFile>>,
 }
 
 impl LsmStore {
@@ -67,9 +71,11 @@ impl LsmStore {
         };
         self.change(|| {
             let changes = match step.movable_table() {
-                Some(table) => {
-                    TableChanges { inputs: [(table.id(), None)].into(), outputs: Run(vec![table.clone()]) }
-                }
+                Some(table) => TableChanges {
+                    inputs: [(table.id(), None)].into(),
+                    outputs: Run(vec![table.clone()]),
+                    kept: Vec::new(),
+                },
                 None => match self.merge(tree, &step, edit)? {
                     Some(changes) => changes,
                     None => return Ok(true),
@@ -91,11 +97,12 @@ impl LsmStore {
         step: &CompactionStep<'_>,
         edit: EntryEditor<'_>,
     ) -> Result<Option<TableChanges>> {
-        step.source_tables().for_each(|table| table.file.forget_salvaged());
         let positions = step.replaced_positions();
         let target = &step.levels.level(step.target).0;
         let end = target.get(positions.end).map(|next| &next.start);
         let replaced = target.get(positions).unwrap_or_default();
+        let input_files = || step.source_tables().chain(replaced).map(|table| &table.file);
+        input_files().for_each(|file| file.forget_salvaged());
         // Small steps are slow, but they still fit. Tombstones, which make the output smaller, must always pass.
         let room = self.disk_reserve.room_for_compaction()?.saturating_sub(bytes_of(replaced));
         let room = room.max(self.options.table_bytes / SMALL_TABLE_DIVISOR);
@@ -119,7 +126,10 @@ impl LsmStore {
         for table in step.source_tables() {
             inputs.insert(table.id(), next_key.as_ref().map_or(Ok(None), |key| first_key_from(table, key))?);
         }
-        Ok(Some(TableChanges { inputs, outputs: tree.write_run(&entries)? }))
+        let must_keep = entries.iter().any(|entry| entry.value.as_deref() == Some(LOST_VALUE))
+            && !SafetyRule::KeptTables.is_disabled();
+        let kept = input_files().filter(|file| must_keep && file.has_failed_values.load(Ordering::Acquire));
+        Ok(Some(TableChanges { inputs, kept: kept.cloned().collect(), outputs: tree.write_run(&entries)? }))
     }
 }
 
@@ -251,6 +261,8 @@ impl TableChanges {
             });
         }
         levels.flushed.retain(|run| !run.0.is_empty());
+        levels.kept.retain(|file| self.kept.iter().all(|again| again.info.id != file.info.id));
+        levels.kept.extend_from_slice(&self.kept);
         if let Some(Run(tables)) = levels.levels.get_mut(target) {
             tables.extend_from_slice(&self.outputs.0);
             tables.sort_by(|left, right| left.start.cmp(&right.start));

@@ -63,7 +63,7 @@ impl DiskReserve {
 
     fn measure(&self) -> Result<u64> {
         let space = self.files.space(&self.dir);
-        let free = space.map_err(|error| self.context.system("reading its free space", &error))?.free;
+        let free = space.map_err(|error| self.context.unreadable(format!("its free space: {error}")))?.free;
         *self.sample.lock() = Some((self.clock.now(), free));
         Ok(free)
     }

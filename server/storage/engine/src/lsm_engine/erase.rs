@@ -23,7 +23,7 @@ use super::entries::Entry;
 use super::levels::{LAST_LEVEL, Table};
 use super::manifest;
 use super::store::LsmStore;
-use super::tree::KeyspaceTree;
+use super::tree::{KeyspaceTree, TABLES};
 use super::value_files::StoredValue;
 use crate::{CancellationCheck, EngineError, KeyRange, KeyspaceName, LOST_VALUE, Result, ValueRewriter};
 
@@ -58,8 +58,10 @@ impl Erasure<'_> {
         if file_encryption::is_outdated(&*store.options.files, &store.dir.join(manifest::FILE)) {
             store.change(|| store.commit(|_| {}))?;
         }
-        let unused_files =
-            || self.unused_files().map_err(|error| store.context.system("listing its files", &error));
+        let unused_files = || {
+            self.unused_files()
+                .map_err(|error| store.context.unreadable(format!("listing its files: {error}")))
+        };
         let old_files = unused_files()?;
         self.wait_until(|| {
             store.remove_dead_values()?;
@@ -181,7 +183,7 @@ impl Erasure<'_> {
             if !tree
                 .values
                 .has_outdated_file()
-                .map_err(|error| tree.context.system("listing its files", &error))?
+                .map_err(|error| tree.context.unreadable(format!("listing its files: {error}")))?
             {
                 return Ok(());
             }
@@ -217,12 +219,13 @@ impl Erasure<'_> {
         }
     }
 
-    /// The replaced tables, dead value files and dropped keyspaces on the disk. Also includes unfinished files.
+    /// The replaced and kept tables, dead value files and dropped keyspaces on the disk. Also includes unfinished files.
     fn unused_files(&self) -> io::Result<BTreeSet<PathBuf>> {
         let mut unused = BTreeSet::from_iter(self.store.unlisted_keyspaces()?);
         for version in self.store.trees().values() {
             let values = &version.tree.values;
             unused.extend(version.unlisted_files()?);
+            unused.extend(version.levels.kept.iter().map(|file| file.path(TABLES)));
             unused.extend(values.list().dead.into_iter().map(|number| values.path(number)));
         }
         Ok(unused)

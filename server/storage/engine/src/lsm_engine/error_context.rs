@@ -22,6 +22,10 @@ impl ErrorContext {
         EngineError::Full { dir: self.0.to_string(), reason: reason.to_string() }
     }
 
+    pub(super) fn unreadable(&self, reason: impl ToString) -> EngineError {
+        EngineError::Unreadable { dir: self.0.to_string(), reason: reason.to_string() }
+    }
+
     pub(super) fn unopenable(&self, reason: impl ToString) -> EngineError {
         EngineError::Unopenable { dir: self.0.to_string(), reason: reason.to_string() }
     }
@@ -58,10 +62,11 @@ impl ErrorContext {
         }
     }
 
-    /// Runs work on an open store. A panic of lsm-tree and a table that cannot be salvaged become faults.
+    /// Runs work on an open store. A panic of lsm-tree becomes a fault.
     pub(super) fn guard<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
-        self.guard_opening(work).map_err(|error| match error {
-            EngineError::Unopenable { dir, reason } => EngineError::Fault { dir, reason },
+        let result = catch_unwind(AssertUnwindSafe(work)).map_err(|panic| self.fault(text_of(&*panic)))?;
+        result.map_err(|error| match error {
+            EngineError::Unopenable { dir, reason } => EngineError::Unreadable { dir, reason },
             other => other,
         })
     }

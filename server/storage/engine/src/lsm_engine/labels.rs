@@ -17,7 +17,7 @@ impl FileLabels {
         let Some(dir) = path.parent().filter(|_| path.ends_with(manifest::FILE)) else { return };
         for entry in manifest::read(files, dir).map_or_default(|(entries, _)| entries) {
             let tree = dir.join(KEYSPACES).join(entry.id.to_string());
-            for info in entry.runs.iter().flatten().map(|table| &table.info) {
+            for info in entry.runs.iter().flatten().map(|table| &table.info).chain(&entry.kept) {
                 self.0.insert(tree.join(TABLES).join(info.id.to_string()), info.checksum);
                 self.0.insert(tree.join(KEY_LISTS).join(info.id.to_string()), info.key_list_checksum);
             }

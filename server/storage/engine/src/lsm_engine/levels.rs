@@ -76,6 +76,9 @@ pub(super) struct Levels {
     /// The newest run comes first.
     pub(super) flushed: Vec<Run>,
     pub(super) levels: [Run; LEVELS],
+    /// The tables that a compaction has replaced without some of their values. No read uses them. They stay until those
+    /// values are repaired, because they may become readable again.
+    pub(super) kept: Vec<Arc<TableFile>>,
 }
 
 impl Levels {
@@ -86,6 +89,11 @@ impl Levels {
 
     pub(super) fn tables(&self) -> impl Iterator<Item = &Table> {
         self.runs().flat_map(|run| &run.0)
+    }
+
+    /// The files that the manifest lists.
+    pub(super) fn files(&self) -> impl Iterator<Item = &Arc<TableFile>> {
+        self.tables().map(|table| &table.file).chain(&self.kept)
     }
 
     pub(super) fn level(&self, level: usize) -> &Run {

@@ -25,6 +25,8 @@ pub(super) struct ManifestEntry {
     /// The flushed runs, and then the levels.
     pub(super) runs: Vec<Vec<ListedTable>>,
     pub(super) values: ValueFileList,
+    /// See [`Levels::kept`](super::levels::Levels::kept).
+    pub(super) kept: Vec<TableInfo>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -59,8 +59,8 @@ use tree::KeyspaceTree;
 use view::LsmView;
 
 use crate::{
-    Batch, BatchOp, CancellationCheck, DamageSummary, Engine, KeyspaceName, Result, ScrubPosition, ScrubStep,
-    ValueRewriter, View,
+    Batch, BatchOp, CancellationCheck, DamageSummary, Engine, KeyValue, KeyspaceName, Result, ScrubPosition,
+    ScrubStep, ValueRewriter, View,
 };
 
 /// How often to poll when a wait has no notification.
@@ -171,8 +171,20 @@ impl Engine for LsmEngine {
         self.store.context.guard(|| self.store.lost_values(keyspace, after, limit))
     }
 
+    fn find_lost_values(&self, keyspace: &KeyspaceName, keys: &[Bytes]) -> Result<Vec<KeyValue>> {
+        self.store.context.guard(|| self.store.find_lost_values(keyspace, keys))
+    }
+
+    fn review_damage(&self) -> Result<()> {
+        self.store.context.guard(|| self.store.review_damage())
+    }
+
+    fn check_fault(&self) -> Result<()> {
+        self.store.check_fault()
+    }
+
     fn damage(&self) -> DamageSummary {
-        self.store.damage.0.lock().clone()
+        self.store.damage.summary()
     }
 
     fn estimate_size(&self, keyspace: &KeyspaceName) -> Result<(u64, u64)> {
@@ -185,7 +197,9 @@ impl Engine for LsmEngine {
     }
 
     fn count_files(&self) -> Result<FilesByKey> {
-        self.store.count_files().map_err(|error| self.store.context.system("counting its files", &error))
+        self.store
+            .count_files()
+            .map_err(|error| self.store.context.unreadable(format!("counting its files: {error}")))
     }
 
     fn disk_bytes(&self) -> Result<u64> {
@@ -199,6 +213,7 @@ impl Drop for LsmEngine {
     fn drop(&mut self) {
         task::in_place(|| {
             self.store.stop_background_work();
+            self.store.update_damage_mark();
             if let Err(error) = self.store.flush() {
                 tracing::warn!(%error, "a store was closed without a checkpoint");
             }

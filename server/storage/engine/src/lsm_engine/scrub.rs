@@ -1,5 +1,6 @@
 //! Finds damaged files before a client needs them, and lists the lost values (ADR 93).
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,30 +11,61 @@ use elastickv_sys::files::is_damage;
 use lsm_tree::SeqNo;
 use parking_lot::Mutex;
 
-use super::levels::Levels;
-use super::store::LsmStore;
+use super::entries::Entry;
+use super::levels::{Levels, Table};
+use super::store::{DAMAGE_MARK, LsmStore};
 use super::tree::{KeyspaceTree, TreeVersion};
 use super::value_files::StoredValue;
 use super::view::LsmView;
 use super::{entries, manifest};
-use crate::{DamageSummary, Direction, KeyRange, KeyspaceName, LOST_VALUE, Result, ScrubPosition, ScrubStep};
+use crate::{
+    DamageSummary, Direction, KeyRange, KeyValue, KeyspaceName, LOST_VALUE, Result, ScrubPosition, ScrubStep,
+};
 
 /// One search for value files reads about this much.
 const BYTES_PER_SEARCH: u64 = 1 << 20;
 
 #[derive(Default)]
-pub(super) struct DamagedFiles(pub(super) Mutex<DamageSummary>);
+pub(super) struct DamagedFiles {
+    found: Mutex<DamageSummary>,
+    /// The tables whose keys are unknown.
+    without_keys: Mutex<BTreeSet<PathBuf>>,
+    /// Whether [`DAMAGE_MARK`] exists.
+    is_marked: Mutex<bool>,
+}
 
 impl DamagedFiles {
     pub(super) fn record(&self, file: &Path) {
-        tracing::error!(file = %file.display(), "a file of the store is damaged; check the disk");
-        let mut summary = self.0.lock();
+        tracing::error!(file = %file.display(), "a file of the store is damaged or unreadable; check the disk");
+        let mut summary = self.found.lock();
         summary.files += 1;
         summary.last_file = Some(PathBuf::from(file));
+    }
+
+    pub(super) fn record_lost_keys(&self, table: &Path) {
+        if self.without_keys.lock().insert(table.to_owned()) {
+            self.record(table);
+        }
+    }
+
+    /// The keys of the table are known again, or are no longer needed.
+    pub(super) fn record_readable(&self, table: &Path) {
+        self.without_keys.lock().remove(table);
+    }
+
+    pub(super) fn summary(&self) -> DamageSummary {
+        let has_lost_keys = !self.without_keys.lock().is_empty();
+        DamageSummary { has_lost_keys, ..self.found.lock().clone() }
     }
 }
 
 impl Levels {
+    /// Whether no compaction has written a lost value since `earlier`.
+    fn has_same_losses(&self, earlier: &Self) -> bool {
+        let known = BTreeSet::from_iter(earlier.tables().map(Table::id));
+        self.tables().all(|table| !table.file.info.has_lost_values || known.contains(&table.id()))
+    }
+
     /// Searches the next value file after a key. Returns the last visited key and its file, or `None` at the end.
     fn next_value_file(&self, after: &Bytes, end: u64) -> Result<Option<(Bytes, Option<u64>)>> {
         let rest = KeyRange { start: Bound::Excluded(after.clone()), end: Bound::Unbounded };
@@ -122,7 +154,7 @@ impl LsmStore {
         match manifest::read(&*self.options.files, &self.dir) {
             Ok((_, true)) => return Ok(()),
             Err(error) if !is_damage(&error) => {
-                return Err(self.context.system("reading its manifest", &error));
+                return Err(self.context.unreadable(format!("its manifest: {error}")));
             }
             _ => self.damage.record(&self.dir.join(manifest::FILE)),
         }
@@ -138,6 +170,67 @@ impl LsmStore {
         {
             self.start_compaction();
         }
+    }
+
+    pub(super) fn review_damage(self: &Arc<Self>) -> Result<()> {
+        let trees = self.trees();
+        trees
+            .values()
+            .flat_map(|version| version.levels.tables())
+            .for_each(|table| table.file.review_damage());
+        self.update_damage_mark();
+        for TreeVersion { tree, levels, .. } in trees.values() {
+            if levels.kept.is_empty() || !self.lost_values(&tree.name, &Bytes::new(), 1)?.is_empty() {
+                continue;
+            }
+            // The repairs may be only in the memtables.
+            self.flush()?;
+            self.change(|| {
+                self.commit(|trees| {
+                    // After another step, a table may have the only copy of further values.
+                    let unchanged =
+                        trees.get_mut(&tree.name).filter(|now| now.levels.has_same_losses(levels));
+                    unchanged.into_iter().for_each(|now| Arc::make_mut(&mut now.levels).kept.clear());
+                })
+            })?;
+        }
+        Ok(())
+    }
+
+    /// With the mark, the next start verifies all tables, and fails if one is still unusable. A later call repeats a
+    /// change that has failed.
+    pub(super) fn update_damage_mark(&self) {
+        let mut is_marked = self.damage.is_marked.lock();
+        let is_needed = self.damage.summary().has_lost_keys;
+        let (files, path) = (&self.options.files, self.dir.join(DAMAGE_MARK));
+        let changed = match (*is_marked, is_needed) {
+            (false, true) => files.overwrite(&path, &[]).map(drop),
+            (true, false) => files.remove_file(&path),
+            _ => return,
+        };
+        if changed.is_ok() {
+            *is_marked = is_needed;
+        }
+    }
+
+    pub(super) fn find_lost_values(&self, keyspace: &KeyspaceName, keys: &[Bytes]) -> Result<Vec<KeyValue>> {
+        let trees = self.trees();
+        let version = trees.get(keyspace).ok_or_else(|| self.context.no_keyspace(keyspace))?;
+        let mut found = BTreeMap::new();
+        for file in &version.levels.kept {
+            if !keys.iter().any(|key| (&file.info.first..=&file.info.last).contains(&key)) {
+                continue;
+            }
+            for Entry { key, value, .. } in file.remaining_entries()? {
+                if let Some(StoredValue::Inline(value)) = value.map(StoredValue::decode)
+                    && value != LOST_VALUE
+                    && keys.binary_search(&key).is_ok()
+                {
+                    found.insert(key, value);
+                }
+            }
+        }
+        Ok(found.into_iter().collect())
     }
 
     pub(super) fn lost_values(

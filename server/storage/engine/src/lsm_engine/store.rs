@@ -34,7 +34,7 @@ use super::write_pacing::WritePacing;
 use crate::{Batch, BatchOp, EngineError, KeyspaceName, Result};
 
 pub(super) const LOCK_FILE: &str = "lock";
-/// If this file exists, a table could not be salvaged. The next start then verifies all tables.
+/// This file exists while a table cannot be salvaged. The next start then verifies all tables.
 pub(super) const DAMAGE_MARK: &str = "damaged";
 const LOCK_TIMEOUT: Duration = Duration::from_millis(500);
 /// The memory that a change needs in addition to its key and value.
@@ -127,7 +127,7 @@ impl LsmStore {
         verify_tables(&trees, if is_suspect { u64::MAX } else { VERIFY_BUDGET_BYTES })?;
         *self.trees.write() = Arc::new(trees);
         if is_suspect {
-            files.remove(&self.dir.join(DAMAGE_MARK)).map_err(failed)?;
+            files.remove_file(&self.dir.join(DAMAGE_MARK)).map_err(failed)?;
         }
         self.remove_leftovers().map_err(|error| self.context.system("removing unused files", &error))
     }
@@ -137,7 +137,7 @@ impl LsmStore {
         let files = &*self.options.files;
         files.create_dir_all(&self.dir.join(KEYSPACES))?;
         for version in self.trees().values() {
-            version.unlisted_files()?.iter().try_for_each(|path| files.remove(path))?;
+            version.unlisted_files()?.iter().try_for_each(|path| files.remove_file(path))?;
             version.tree.values.remove_leftovers()?;
         }
         self.unlisted_keyspaces()?.iter().try_for_each(|dir| files.remove_dir_all(dir))
@@ -193,7 +193,7 @@ impl LsmStore {
             .map_or_default(|version| version.levels.clone())
     }
 
-    /// Runs a change. A failure becomes a permanent fault, unless the cause is a full disk.
+    /// Runs a change. A failure becomes a permanent fault, unless the cause is a full disk or a failed read.
     pub(super) fn change<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
         self.check_fault()?;
         self.context.guard(work).inspect_err(|error| {
@@ -276,7 +276,7 @@ impl LsmStore {
             let mut values = FlushedValuesByTree::new();
             let flushed = self.flush_trees(&trees, dropped, &mut values);
             // After a fault, the manifest may list the new files.
-            if matches!(flushed, Err(EngineError::Full { .. })) {
+            if matches!(flushed, Err(EngineError::Full { .. } | EngineError::Unreadable { .. })) {
                 for (tree, values) in
                     trees.iter().filter_map(|SealedTree { tree, .. }| Some((tree, values.get(&tree.id)?)))
                 {
@@ -379,18 +379,18 @@ impl LsmStore {
 fn keep_files(trees: &Trees) {
     for version in trees.values() {
         version.tree.is_listed.store(true, Ordering::Release);
-        version.levels.tables().for_each(|table| table.file.is_listed.store(true, Ordering::Release));
+        version.levels.files().for_each(|file| file.is_listed.store(true, Ordering::Release));
     }
 }
 
 fn release_files(old: &Trees, new: &Trees) {
-    let kept = BTreeSet::from_iter(
-        new.values().flat_map(|version| version.levels.tables()).map(|table| table.file.cache_key()),
+    let listed = BTreeSet::from_iter(
+        new.values().flat_map(|version| version.levels.files()).map(|file| file.cache_key()),
     );
     for (name, version) in old {
         version.tree.is_listed.store(new.contains_key(name), Ordering::Release);
-        for table in version.levels.tables() {
-            table.file.is_listed.store(kept.contains(&table.file.cache_key()), Ordering::Release);
+        for file in version.levels.files() {
+            file.is_listed.store(listed.contains(&file.cache_key()), Ordering::Release);
         }
     }
 }

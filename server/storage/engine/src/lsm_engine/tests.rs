@@ -49,7 +49,8 @@ fn a_manifest_matches_the_documented_bytes() {
     let mut runs = vec![Vec::new(); 7];
     runs[0].push(ListedTable { info, moved_before: Some("m".into()) });
     let values = ValueFileList { next: 5, dead: vec![4], damaged: [(3, "z".into())].into() };
-    let entries = [ManifestEntry { id: 2, name: "rows".into(), next_table_id: 7, runs, values }];
+    let entries =
+        [ManifestEntry { id: 2, name: "rows".into(), next_table_id: 7, runs, values, kept: Vec::new() }];
     let documented = crate::tests::documented_bytes("The manifest");
     let encoded = manifest::encode(&entries, 1).unwrap();
     assert_eq!(encoded, documented, "{encoded:02x?}");

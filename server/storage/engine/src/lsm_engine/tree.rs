@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use bytes::Bytes;
-use elastickv_sys::files::{File, Files, OpenMode, is_damage};
+use elastickv_sys::files::{File, Files, is_damage};
 use lsm_tree::{Memtable, SeqNo};
 use parking_lot::{Mutex, MutexGuard};
 
@@ -18,7 +18,7 @@ use super::levels::{LEVELS, Levels, Run, Table};
 use super::manifest::{ListedTable, ManifestEntry};
 use super::options::LsmOptions;
 use super::scrub::DamagedFiles;
-use super::store::{DAMAGE_MARK, LsmStore};
+use super::store::LsmStore;
 use super::table::{TableFile, TableInfo};
 use super::value_files::{FlushedValues, StoredValue, ValueFiles};
 use crate::{Direction, EngineError, KeyRange, KeyspaceName, LOST_VALUE, Result};
@@ -71,7 +71,7 @@ pub(super) struct KeyspaceTree {
     pub(super) salvaged: Mutex<VecDeque<(u64, Arc<[Entry]>)>>,
     /// Whether the manifest lists the keyspace. If not, its directory is removed with the last reference.
     pub(super) is_listed: AtomicBool,
-    damage_mark: PathBuf,
+
     compacting: Mutex<()>,
     waiting_compactions: AtomicUsize,
 }
@@ -99,7 +99,7 @@ impl LsmStore {
             disk_bytes: AtomicU64::new(0),
             salvaged: Mutex::default(),
             is_listed: is_listed.into(),
-            damage_mark: self.dir.join(DAMAGE_MARK),
+
             compacting: Mutex::default(),
             waiting_compactions: AtomicUsize::new(0),
             dir,
@@ -113,10 +113,11 @@ impl LsmStore {
             entry.runs.into_iter().map(|run| run.into_iter().map(open).collect::<Result<_>>().map(Run));
         let mut flushed = runs.collect::<Result<Vec<_>>>()?;
         let levels = flushed.split_off(flushed.len().saturating_sub(LEVELS)).try_into().unwrap_or_default();
+        let kept = entry.kept.into_iter().map(|info| Arc::new(TableFile::open_kept(&tree, info))).collect();
         Ok(TreeVersion {
             active: new_memtable(),
             sealed: Vec::new(),
-            levels: Arc::new(Levels { flushed, levels }),
+            levels: Arc::new(Levels { flushed, levels, kept }),
             tree,
         })
     }
@@ -180,12 +181,13 @@ impl TreeVersion {
             next_table_id: self.tree.next_table_id.load(Ordering::Relaxed),
             runs: self.levels.runs().map(|run| run.0.iter().map(listed).collect()).collect(),
             values: self.tree.values.list(),
+            kept: self.levels.kept.iter().map(|file| file.info.clone()).collect(),
         }
     }
 
     /// The tables and key lists on the disk that do not belong to this version.
     pub(super) fn unlisted_files(&self) -> io::Result<Vec<PathBuf>> {
-        let listed = BTreeSet::from_iter(self.levels.tables().map(Table::id));
+        let listed = BTreeSet::from_iter(self.levels.files().map(|file| file.info.id));
         let mut unlisted = Vec::new();
         for dir in [TABLES, KEY_LISTS].map(|name| self.tree.dir.join(name)) {
             let names = self.tree.files().list(&dir)?.into_iter();
@@ -298,19 +300,20 @@ impl KeyspaceTree {
                 }
                 Ok(Bytes::from_static(LOST_VALUE))
             }
-            read => read.map_err(|error| self.context.system("reading a value file", &error)),
+            read => read.map_err(|error| {
+                self.context.unreadable(format!("{}: {error}", self.values.path(number).display()))
+            }),
         }
     }
 
-    /// The store can no longer tell which keys it has. The next start verifies all tables, and gives the store up.
+    /// The store cannot tell which keys a table has.
     pub(super) fn report_lost_keys(&self, table: &Path) -> EngineError {
-        let was_known = std::mem::replace(&mut self.damage.0.lock().has_lost_keys, true);
-        if !was_known {
-            self.damage.record(table);
-        }
-        // This fails if the mark exists. After any other failure, a later read tries again.
-        drop(self.files().open(&self.damage_mark, OpenMode::New));
-        self.context.unopenable(format!("{} and its key list are both damaged or missing", table.display()))
+        self.damage.record_lost_keys(table);
+
+        self.context.unopenable(format!(
+            "{} and its key list are both unreadable, damaged or missing",
+            table.display()
+        ))
     }
 
     /// Only one step of a compaction runs at a time.

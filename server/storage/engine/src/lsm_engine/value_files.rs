@@ -117,7 +117,7 @@ impl ValueFiles {
         for name in self.files.list(&self.dir)? {
             match name.parse().ok().filter(|number| *number < next) {
                 Some(number) => _ = self.bytes.fetch_add(self.disk_bytes(number)?, Ordering::Relaxed),
-                None => self.files.remove(&self.dir.join(name))?,
+                None => self.files.remove_file(&self.dir.join(name))?,
             }
         }
         self.remove_dead(SeqNo::MAX)
@@ -218,7 +218,7 @@ impl ValueFiles {
     pub(super) fn add(&self, flush: &mut FlushedValues, key: &[u8], value: &[u8]) -> io::Result<u64> {
         let number = self.state.lock().next + flush.written;
         let written = self.write(&number.to_string(), number, key, value);
-        let length = written.inspect_err(|_| drop(self.files.remove(&self.path(number))))?;
+        let length = written.inspect_err(|_| drop(self.files.remove_file(&self.path(number))))?;
         self.bytes.fetch_add(length, Ordering::Relaxed);
         flush.written += 1;
         Ok(number)
@@ -247,7 +247,7 @@ impl ValueFiles {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             length => length?,
         };
-        self.files.remove(&self.path(number))?;
+        self.files.remove_file(&self.path(number))?;
         self.bytes.fetch_sub(length.min(self.bytes()), Ordering::Relaxed);
         Ok(())
     }
@@ -274,7 +274,7 @@ impl ValueFiles {
         let before = self.disk_bytes(number).unwrap_or(0);
         let after = self
             .write(TEMPORARY_FILE, number, key, value)
-            .inspect_err(|_| drop(self.files.remove(&temporary)))?;
+            .inspect_err(|_| drop(self.files.remove_file(&temporary)))?;
         self.files.rename(&temporary, &self.path(number))?;
         self.mark_intact(number);
         self.bytes.fetch_add(after.wrapping_sub(before), Ordering::Relaxed);

@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::Duration;
 
 use elastickv_sys::dir_tree;
 use rand::rngs::StdRng;
@@ -146,7 +147,11 @@ const ROWS: u8 = 100;
 
 /// Each block of the table has four rows.
 fn open_with_one_table(dir: &Path, byte: u8) -> LsmEngine {
-    let engine = open_with(dir, LsmOptions { reserve_bytes: 0, ..LsmOptions::default() }, &["rows"]);
+    let engine = open_with(
+        dir,
+        LsmOptions { reserve_bytes: 0, erase_deadline: Duration::ZERO, ..LsmOptions::default() },
+        &["rows"],
+    );
     (0..ROWS).for_each(|row| put(&engine, "rows", [row], [byte; 1024]));
     engine.persist().unwrap();
     engine.wait_for_background_work();
@@ -169,7 +174,8 @@ fn every_reader_of_a_damaged_block_loses_only_its_values() {
         |engine| assert_eq!(get(&*engine.view().unwrap(), "rows", [5]).unwrap(), LOST_VALUE),
         |engine| assert_eq!(lost_rows(engine, Direction::Forward), [4, 5, 6, 7]),
         |engine| assert_eq!(lost_rows(engine, Direction::Backward), [7, 6, 5, 4]),
-        |engine| engine.erase().unwrap(),
+        // The erasure cannot end while the damaged table is kept.
+        |engine| assert!(matches!(engine.erase(), Err(EngineError::TimedOut { .. }))),
         |engine| drop(scrub(engine, "rows")),
     ];
     for reader in readers {
@@ -180,8 +186,12 @@ fn every_reader_of_a_damaged_block_loses_only_its_values() {
         assert_eq!(engine.damage().last_file, Some(dir.path().join(TABLE)));
         assert_eq!(engine.lost_values(&name("rows"), &vec![4].into(), 2).unwrap(), [vec![5], vec![6]]);
         engine.wait_for_background_work();
-        assert!(!dir.path().join(TABLE).exists());
         assert_eq!(lost_rows(&engine, Direction::Forward), [4, 5, 6, 7]);
+        engine.review_damage().unwrap();
+        assert!(dir.path().join(TABLE).exists());
+        (4..8).for_each(|row| put(&engine, "rows", [row], [1; 1024]));
+        engine.review_damage().unwrap();
+        assert!(!dir.path().join(TABLE).exists());
     }
 }
 
@@ -221,7 +231,7 @@ fn a_store_that_has_lost_keys_names_the_table_and_cannot_be_opened_again() {
     overwrite(&dir.path().join(TABLE), 6000);
     overwrite(&dir.path().join("keyspaces/1/keys/0"), 100);
     let error = engine.view().unwrap().get(&name("rows"), &[5]).unwrap_err();
-    assert!(matches!(&error, EngineError::Fault { reason, .. } if reason.contains(TABLE)), "{error}");
+    assert!(matches!(&error, EngineError::Unreadable { reason, .. } if reason.contains(TABLE)), "{error}");
     drop(engine);
     assert!(matches!(LsmEngine::open(dir.path(), options()), Err(EngineError::Unopenable { .. })));
 }

@@ -9,6 +9,7 @@ mod incremental_sync;
 mod killed_process;
 mod prefix_lookup;
 mod random;
+mod read_errors;
 mod row_cache;
 mod space;
 mod value_files;

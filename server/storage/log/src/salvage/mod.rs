@@ -1,13 +1,20 @@
 //! Builds a new log from the remains of a damaged one, and from the entries of other members (ADR 107).
 //!
-//! The new log begins after the entry `covered`, which the store or a snapshot has. It is written to `log.new`. Then
-//! `log` is renamed to `log.old`, and `log.new` takes its place.
+//! The new log begins after the entry `covered`, which the store or a snapshot has. The directories are renamed in
+//! this order:
+//!
+//! ```text
+//! log.tmp → log.new      the new log is written and synced
+//! log     → log.old      if the new log has all records. It is then removed
+//! log     → log.aside    otherwise, with its `log.end`. It stays, because it may become readable again (ADR 127)
+//! log.new → log
+//! ```
 
 mod scan;
 
 use std::collections::BTreeSet;
 use std::iter::successors;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
 
 use bytes::Bytes;
@@ -21,10 +28,12 @@ use crate::index::EntryLocation;
 use crate::notes::sync_parent;
 use crate::read::ReadBatch;
 use crate::recovery::LogDir;
-use crate::segment::Segment;
+use crate::segment::{Segment, remove_if_exists};
 use crate::{Log, LogCallback, LogEnd, LogEntry, LogError, LogOptions, LostRecords, Vote};
 
+const UNFINISHED: &str = "tmp";
 const NEW: &str = "new";
+const ASIDE: &str = "aside";
 const OLD: &str = "old";
 const BATCH_BYTES: usize = 4 << 20;
 
@@ -57,28 +66,32 @@ fn previous_in_term(id: LogId) -> Option<LogId> {
 }
 
 impl DamagedLog {
-    /// Reads all segments, and changes nothing. `is_outdated` says that records are missing without a trace.
+    /// Reads all segments, and changes nothing. The directory may be missing.
     pub fn read(
         files: SharedFiles,
         dir: &Path,
         group: GroupId,
         covered: Option<LogId>,
-        is_outdated: bool,
     ) -> Result<Self, LogError> {
         let log_dir = LogDir { files, dir: dir.to_owned(), group };
-        let end = LogEnd::read(&*log_dir.files, dir)?;
-        let mut remains = Remains::read(&log_dir, end)?;
-        remains.is_vote_current &= !is_outdated;
-        remains.is_last_current &= !is_outdated;
-        let is_newest = |end: &LogEnd| {
-            remains.vote.is_none_or(|vote| vote.term <= end.vote.term)
-                && covered.max(remains.last) <= Some(end.last)
+        let files = &*log_dir.files;
+        let end = LogEnd::read(files, dir)?;
+        let (mut remains, lost_before) = if exists(files, dir)? {
+            (Remains::read(&log_dir, end)?, LostRecords::read(files, dir)?)
+        } else {
+            (Remains::default(), None)
         };
-        if let Some(end) = end.filter(|end| end.is_final).filter(is_newest) {
-            remains.set_vote(Some(end.vote));
-            remains.set_last(Some(end.last));
+        if let Some(end) = end.filter(|end| end.is_final) {
+            let term = remains.vote.map(|vote| vote.term);
+            if term <= Some(end.vote.term) && covered.max(remains.last) <= Some(end.last) {
+                remains.set_vote(Some(end.vote));
+                remains.set_last(Some(end.last));
+            } else if term < Some(end.vote.term) || remains.last < Some(end.last) {
+                // Records are missing without a trace.
+                remains.is_vote_current = false;
+                remains.is_last_current = false;
+            }
         }
-        let lost_before = LostRecords::read(&*log_dir.files, dir)?;
         Ok(Self { log_dir, covered, remains, lost_before })
     }
 
@@ -104,6 +117,23 @@ impl DamagedLog {
     pub fn needed_entries(&self) -> impl Iterator<Item = LogEntry> {
         let ids = self.remains.entries.keys().filter(|id| Some(**id) > self.covered);
         ids.filter_map(|id| self.read_entry(*id).ok())
+    }
+
+    /// Reads the next few megabytes of entries.
+    pub fn read_batch<'a>(
+        &self,
+        ids: &mut impl Iterator<Item = &'a LogId>,
+    ) -> Result<Vec<LogEntry>, LogError> {
+        let mut batch = Vec::new();
+        let mut bytes = 0;
+        while bytes < BATCH_BYTES
+            && let Some(id) = ids.next()
+        {
+            let entry = self.read_entry(*id)?;
+            bytes += entry.payload.len();
+            batch.push(entry);
+        }
+        Ok(batch)
     }
 
     fn read_entry(&self, id: LogId) -> Result<LogEntry, LogError> {
@@ -139,7 +169,7 @@ impl DamagedLog {
     }
 
     /// The newest sequence of intact entries that begins after `covered`.
-    fn usable_entries(&self) -> Vec<LogId> {
+    pub fn usable_entries(&self) -> Vec<LogId> {
         let Remains { entries, last, .. } = &self.remains;
         let mut connected = BTreeSet::new();
         for &id in entries.keys().filter(|id| Some(**id) > self.covered && Some(**id) <= *last) {
@@ -162,15 +192,36 @@ impl DamagedLog {
         self.covered.is_none() && self.usable_entries().is_empty()
     }
 
-    fn lost(&self, kept: Option<LogId>) -> Option<LostRecords> {
+    /// The last entry that the node can prove to have had.
+    pub fn usable_end(&self) -> Option<LogId> {
+        self.usable_entries().last().copied().or(self.covered)
+    }
+
+    /// What cannot be read of this log. An earlier repair may have lost more.
+    fn missing(&self) -> Option<LostRecords> {
         let Remains { last, is_last_current, is_vote_current, .. } = self.remains;
-        let lost = match last.max(kept) {
+        let kept = self.usable_end();
+        match last.max(kept) {
             _ if !is_last_current => Some(LostRecords::EVERYTHING),
             last if !is_vote_current => Some(LostRecords::Vote { last }),
             Some(last) if Some(last) > kept => Some(LostRecords::Entries { last }),
             _ => None,
-        };
-        lost.into_iter().chain(self.lost_before).reduce(LostRecords::and)
+        }
+    }
+
+    /// Whether a replacement would have all records of this log that the node still needs.
+    pub fn is_complete(&self) -> bool {
+        self.missing().is_none()
+    }
+
+    /// What a replacement would lack.
+    pub fn lost(&self) -> Option<LostRecords> {
+        self.missing().into_iter().chain(self.lost_before).reduce(LostRecords::and)
+    }
+
+    /// The term of the last readable vote.
+    pub fn term(&self) -> Term {
+        self.remains.vote.map_or_default(|vote| vote.term)
     }
 
     /// A leader believes that the node still has the entries that it has acknowledged. A higher term ends that.
@@ -184,19 +235,29 @@ impl DamagedLog {
         }
     }
 
-    /// Replaces the directory of the log. Returns what the new log lacks.
+    /// Replaces the directory of the log. Returns what the new log lacks. If the replacement is not complete, the old
+    /// log is set aside, and the call fails if another one is there already.
     pub fn replace(&self, options: LogOptions) -> Result<Option<LostRecords>, LogError> {
         let LogDir { files, dir, group } = &self.log_dir;
         finish_replacement(&**files, dir)?;
-        let usable = self.usable_entries();
-        let lost = self.lost(usable.last().copied().or(self.covered));
-        let new_dir = dir.with_extension(NEW);
-        let options = LogOptions { wait_when_full: false, reserve_bytes: 0, ..options };
-        self.fill(Log::open(files.clone(), &new_dir, *group, options)?, &usable, self.new_vote(lost))?;
-        if let Some(lost) = lost.filter(|_| !SafetyRule::LostEntries.is_disabled()) {
-            lost.write(&**files, &new_dir)?;
+        let must_keep = !self.is_complete()
+            && !SafetyRule::KeptLogs.is_disabled()
+            && !SafetyRule::LostEntries.is_disabled();
+        if must_keep && exists(&**files, &aside_dir(dir))? {
+            return Err(LogError::RepairUnfinished { path: dir.clone(), aside: aside_dir(dir) });
         }
-        rename(&**files, dir, &dir.with_extension(OLD))?;
+        let lost = self.lost();
+        let unfinished = dir.with_extension(UNFINISHED);
+        let options = LogOptions { wait_when_full: false, reserve_bytes: 0, ..options };
+        let log = Log::open(files.clone(), &unfinished, *group, options)?;
+        self.fill(log, &self.usable_entries(), self.new_vote(lost))?;
+        if let Some(lost) = lost.filter(|_| !SafetyRule::LostEntries.is_disabled()) {
+            lost.write(&**files, &unfinished)?;
+        }
+        rename(&**files, &unfinished, &dir.with_extension(NEW))?;
+        if exists(&**files, dir)? {
+            rename(&**files, dir, &dir.with_extension(if must_keep { ASIDE } else { OLD }))?;
+        }
         finish_replacement(&**files, dir)?;
         Ok(lost)
     }
@@ -214,16 +275,7 @@ impl DamagedLog {
         }
         let mut ids = ids.iter();
         loop {
-            let mut batch = Vec::new();
-            let mut bytes = 0;
-            while bytes < BATCH_BYTES
-                && let Some(id) = ids.next()
-            {
-                let entry = self.read_entry(*id)?;
-                bytes += entry.payload.len();
-                batch.push(entry);
-            }
-            log.append(batch, done())?;
+            log.append(self.read_batch(&mut ids)?, done())?;
             // In a simulation, this call also writes the entries.
             log.save_vote(vote, done());
             wait().and(wait())?;
@@ -239,21 +291,46 @@ fn rename(files: &dyn Files, from: &Path, to: &Path) -> Result<(), LogError> {
     files.rename(from, to).and_then(|()| sync_parent(files, to)).map_err(LogError::io("renaming", from))
 }
 
-/// Completes or undoes a replacement of the log that was interrupted.
-pub(crate) fn finish_replacement(files: &dyn Files, dir: &Path) -> Result<(), LogError> {
-    let exists = |path: &Path| files.exists(path).map_err(LogError::io("looking for", path));
-    let [new, old] = [NEW, OLD].map(|extension| dir.with_extension(extension));
-    if new == dir {
+fn exists(files: &dyn Files, path: &Path) -> Result<bool, LogError> {
+    files.exists(path).map_err(LogError::io("looking for", path))
+}
+
+/// Where a log stays while its replacement lacks records.
+pub fn aside_dir(dir: &Path) -> PathBuf {
+    dir.with_extension(ASIDE)
+}
+
+/// Removes the log that was set aside, if there is one. The caller must know that its records are no longer needed.
+pub fn remove_aside(files: &dyn Files, dir: &Path) -> Result<(), LogError> {
+    let (aside, old) = (aside_dir(dir), dir.with_extension(OLD));
+    remove_if_exists(files, &LogEnd::path(&aside))?;
+    remove_dir(files, &old)?;
+    if exists(files, &aside)? {
+        // A part of a log must not be mistaken for all of it.
+        rename(files, &aside, &old)?;
+    }
+    remove_dir(files, &old)
+}
+
+fn remove_dir(files: &dyn Files, dir: &Path) -> Result<(), LogError> {
+    if !exists(files, dir)? {
         return Ok(());
     }
-    if exists(&new)? && exists(&old)? && !exists(dir)? {
+    files.remove_dir_all(dir).and_then(|()| sync_parent(files, dir)).map_err(LogError::io("removing", dir))
+}
+
+/// Completes or undoes a replacement of the log that was interrupted.
+pub fn finish_replacement(files: &dyn Files, dir: &Path) -> Result<(), LogError> {
+    let [unfinished, new, old] = [UNFINISHED, NEW, OLD].map(|extension| dir.with_extension(extension));
+    if unfinished == dir {
+        return Ok(());
+    }
+    if exists(files, &new)? && !exists(files, dir)? {
+        let (end, aside) = (LogEnd::path(dir), aside_dir(dir));
+        if exists(files, &aside)? && !exists(files, &old)? && exists(files, &end)? {
+            rename(files, &end, &LogEnd::path(&aside))?;
+        }
         rename(files, &new, dir)?;
     }
-    for leftover in [new, old] {
-        if exists(&leftover)? {
-            let removed = files.remove_dir_all(&leftover).and_then(|()| sync_parent(files, dir));
-            removed.map_err(LogError::io("removing", &leftover))?;
-        }
-    }
-    Ok(())
+    [unfinished, new, old].iter().try_for_each(|leftover| remove_dir(files, leftover))
 }

@@ -258,7 +258,7 @@ fn missing_and_swapped_segments_are_detected() {
     let in_use = files.iter().filter(|path| !example.records(path).is_empty()).count();
     for (position, path) in files.iter().enumerate() {
         let copy = example.files.copy();
-        copy.remove(path).unwrap();
+        copy.remove_file(path).unwrap();
         match read(copy) {
             Ok(found) => assert!(position >= in_use && found == example.holds, "{path:?}"),
             Err(LogError::SegmentMissing { path: missing }) => assert_eq!(&missing, path),
@@ -269,7 +269,7 @@ fn missing_and_swapped_segments_are_detected() {
         assert!(names_file(&exchanged, path), "{exchanged}");
     }
     let copy = example.files.copy();
-    files.iter().for_each(|path| copy.remove(path).unwrap());
+    files.iter().for_each(|path| copy.remove_file(path).unwrap());
     assert!(matches!(read(copy), Err(LogError::SegmentMissing { .. })));
 }
 

@@ -1,11 +1,14 @@
 //! A repaired log has its vote and its entries, or says what it has lost.
 
+use elastickv_sys::clock::SystemClock;
 use elastickv_sys::files::Files;
 use elastickv_sys::safety_rules::SafetyRule;
+use elastickv_sys::watched_files::WatchedFiles;
+use elastickv_test_support::failing_files::{EIO, FailingFiles, Failure, FailureRule, FileCall};
 
 use super::*;
 use crate::format::SegmentId;
-use crate::{DamagedLog, LogEnd, LostRecords};
+use crate::{DamagedLog, LogEnd, LostRecords, aside_dir, finish_replacement};
 
 const DIR: &str = "/group/log";
 const COVERED: u64 = 9;
@@ -48,7 +51,7 @@ fn original(stop: Stop) -> Original {
     match stop {
         Stop::Shutdown => log.end_file().finish().unwrap(),
         Stop::Crash => {}
-        Stop::CrashWithoutEndFile => files.remove(&log.end_file().path()).unwrap(),
+        Stop::CrashWithoutEndFile => files.remove_file(&log.end_file().path()).unwrap(),
     }
     Original { files, entries, vote: vote(5), last }
 }
@@ -60,14 +63,15 @@ impl Original {
 
     fn repair(&self, files: &Arc<MemoryFiles>, has_members: bool) -> Result<Option<LostRecords>, String> {
         let dir = Path::new(DIR);
-        let is_outdated = match open_in(files) {
+        match open_in(files) {
             Ok(log) if log.vote() == Some(self.vote) && log.last_id() == Some(self.last) => return Ok(None),
-            Ok(_) if !self.has_end_file() => true,
+            // Without the end file, damage in the last write looks like a torn write.
+            Ok(_) if !self.has_end_file() => return Ok(None),
             Ok(_) => return Err("the log opens without its last records".to_owned()),
-            Err(_) => false,
-        };
-        let mut damaged =
-            DamagedLog::read(files.clone(), dir, group(), Some(id(1, COVERED)), is_outdated).unwrap();
+            Err(_) => {}
+        }
+        let mut damaged = DamagedLog::read(files.clone(), dir, group(), Some(id(1, COVERED))).unwrap();
+
         while has_members
             && let Some(position) =
                 self.entries.iter().rposition(|entry| damaged.wanted().contains(&entry.id))
@@ -78,6 +82,7 @@ impl Original {
         // The new segments need new ids.
         let lost = damaged.replace(LogOptions { random: SeededRandom::shared(2), ..small() }).unwrap();
         assert_eq!(LostRecords::read(&**files, dir).unwrap(), lost);
+        assert_eq!(files.exists(&aside_dir(dir)).unwrap(), lost.is_some());
         let log = open_in(files).unwrap();
         // An entry that was truncated can return, if the truncation is lost. That is an earlier state of the log.
         let is_real = |entry: &LogEntry| *entry == written(entry.id.term.get(), entry.id.index.get());
@@ -102,7 +107,7 @@ impl Original {
                 let mut bytes = intact.clone();
                 damage(&mut bytes, offset);
                 if bytes.is_empty() {
-                    files.remove(&path).unwrap()
+                    files.remove_file(&path).unwrap()
                 } else {
                     files.put(&path, bytes)
                 }
@@ -160,6 +165,59 @@ fn control_without_the_end_file_zeroes_look_like_the_end() {
 }
 
 #[test]
+fn an_unreadable_log_survives_a_crash_at_each_step_of_its_replacement() {
+    let original = original(Stop::Shutdown);
+    let dir = Path::new(DIR);
+    for calls in 0.. {
+        let files = original.files.copy();
+        let (failing, failures) = FailingFiles::over(files.clone());
+        failures.add(FailureRule::every(FileCall::Read, EIO).on("/log/0"));
+        let damaged = DamagedLog::read(failing, dir, group(), Some(id(1, COVERED))).unwrap();
+        failures.add(FailureRule::crash_after(calls));
+        let replaced = damaged.replace(LogOptions { random: SeededRandom::shared(2), ..small() });
+
+        finish_replacement(&*files, dir).unwrap();
+        let is_replaced = LostRecords::read(&*files, dir).unwrap().is_some();
+        let place = if is_replaced { aside_dir(dir) } else { dir.to_owned() };
+        assert!(files.exists(&LogEnd::path(&place)).unwrap(), "after {calls} calls");
+        let old = DamagedLog::read(files, &place, group(), Some(id(1, COVERED))).unwrap();
+        assert_eq!((old.lost(), old.usable_end()), (None, Some(original.last)), "after {calls} calls");
+        if replaced.is_ok() {
+            return assert!(is_replaced);
+        }
+    }
+}
+
+/// Returns whether any wrong read makes the log lose or change a record.
+fn loses_records_to_a_wrong_read(confirms_reads: bool) -> bool {
+    let original = MemoryFiles::shared();
+    let log = open_in(&original).unwrap();
+    log.append_now(vec![written(1, 0)]).unwrap();
+    (0..40).any(|read| {
+        (1..=3).any(|times| {
+            let files = original.copy();
+            let (failing, failures) = FailingFiles::over(files.clone());
+            let wrong = FailureRule {
+                failure: Failure::WrongBytes,
+                times: Some(times),
+                ..FailureRule::every(FileCall::Read, EIO)
+            };
+            failures.add(wrong.after(read));
+            let watched = WatchedFiles::new(failing, SystemClock::shared());
+            let _confirmed = confirms_reads.then(|| watched.confirm_reads(Path::new(DIR)));
+            drop(Log::open(Arc::new(watched), Path::new(DIR), group(), small()));
+            !open_in(&files).is_ok_and(|log| log.last_id() == Some(id(1, 0)))
+        })
+    })
+}
+
+#[test]
+fn opening_a_log_does_not_act_on_one_wrong_read() {
+    assert!(!loses_records_to_a_wrong_read(true));
+    assert!(loses_records_to_a_wrong_read(false));
+}
+
+#[test]
 fn an_open_log_restores_its_end_file() {
     let original = original(Stop::Shutdown);
     let log = open_in(&original.files).unwrap();
@@ -168,7 +226,7 @@ fn an_open_log_restores_its_end_file() {
     log.end_file().start().unwrap();
     assert_eq!(read(), Some((original.last, false)));
     assert_eq!(log.end_file().repair(), Ok(false));
-    original.files.remove(&log.end_file().path()).unwrap();
+    original.files.remove_file(&log.end_file().path()).unwrap();
     assert_eq!(log.end_file().repair(), Ok(true));
     log.append_now(vec![written(3, 31)]).unwrap();
     assert_eq!(read(), Some((id(3, 31), false)));

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, mpsc};
 
+use elastickv_datadir::log_dir;
 use elastickv_engine::SharedEngine;
 use elastickv_fsm::PerformError;
 use elastickv_log::{Log, LogError, LostRecords, Vote};
@@ -28,6 +29,7 @@ use crate::node_keys::{NodeKeys, NodeKeysError};
 use crate::peer_clients::PeerClients;
 use crate::peer_transport::SharedTransport;
 use crate::quorum::Quorum;
+use crate::read_lease::ReadLease;
 use crate::replica::{GroupWaitReason, Replica, ReplicaError};
 use crate::snapshots::{self, SnapshotContent, SnapshotError, SnapshotFile, Snapshots};
 use crate::state_machine::StateMachine;
@@ -77,6 +79,8 @@ pub enum OpenGroupError {
         "the log in {dir} has another entry at index {index} than the store, which has applied {applied}"
     )]
     LogContradictsStore { dir: String, index: LogIndex, applied: LogId },
+    #[error("{0}, and the group has no leader that could send the entries")]
+    NoOtherCopy(LogError),
     #[error("cannot start the group: {0}")]
     Raft(String),
 }
@@ -201,10 +205,6 @@ fn log_behind(dir: &str, log: &Log, applied: LogId) -> OpenGroupError {
     OpenGroupError::LogBehindStore { file, dir: dir.to_owned(), last_log: display_id(log.last_id()), applied }
 }
 
-pub(crate) fn log_dir(group_dir: &Path) -> PathBuf {
-    group_dir.join("log")
-}
-
 /// Opens the log of a group. This is a separate step, because the startup checks must read the log first.
 pub fn open_log(
     files: &SharedFiles,
@@ -249,12 +249,33 @@ impl PreparedGroup {
         adopt_term(&self.parts.log, &self.snapshots)
     }
 
-    async fn replace_lost_store(&self, lost: &LostStore) -> Result<(), OpenGroupError> {
-        let file = lost.download(&self.parts, &self.replica, &self.snapshots).await;
-        task::in_place(|| self.snapshots.make_current(file))?;
-        task::in_place(|| self.adjust_log_to_snapshot())?;
-        // The Raft library installs the snapshot, because it is newer than the store.
-        Ok(())
+    fn adopt_copy(&self, file: SnapshotFile) -> Result<(), OpenGroupError> {
+        self.snapshots.make_current(file)?;
+        Ok(self.adjust_log_to_snapshot()?)
+    }
+
+    /// Fills a store that replaces another one, until the log has all that it still lacks. Then closes the group.
+    /// Returns false if `old_store_opens` ends first, while the replica waits for the copy of another member.
+    pub async fn complete_store(
+        mut self,
+        old_store_opens: impl Future<Output = ()>,
+    ) -> Result<bool, OpenGroupError> {
+        task::in_place(|| self.verify_needed_snapshot())?;
+        if let Some(lost) = &self.lost_store {
+            tokio::select! {
+                biased;
+                () = old_store_opens => return Ok(false),
+                file = lost.download(&self.parts, &self.replica, &self.snapshots) => {
+                    task::in_place(|| self.adopt_copy(file?))?;
+                }
+            }
+        }
+        let Self { replica, snapshots, .. } = self;
+        if let Some(file) = snapshots.current().filter(|file| file.last() > replica.applied().last) {
+            let installed = task::blocking(move || snapshots.install(&replica, file)).await;
+            installed.map_err(|error| OpenGroupError::Raft(error.to_string()))??;
+        }
+        Ok(true)
     }
 
     pub fn progress(&self) -> StartProgress {
@@ -303,8 +324,11 @@ impl PreparedGroup {
     async fn start_raft(mut self) -> Result<GroupHandle, OpenGroupError> {
         task::in_place(|| self.verify_needed_snapshot())?;
         if let Some(lost) = &self.lost_store {
-            self.replace_lost_store(lost).await?;
+            let file = lost.download(&self.parts, &self.replica, &self.snapshots).await?;
+            // The Raft library installs the snapshot, because it is newer than the store.
+            task::in_place(|| self.adopt_copy(file))?;
         }
+        task::in_place(|| self.snapshots.set_unreadable_aside())?;
         self.cover_purged_entries().await?;
         let Self { parts, replica, snapshots, mut raft_config, lost_records, .. } = self;
         let GroupParts { group, me, dir, files, log, transport, config, .. } = parts;
@@ -337,6 +361,7 @@ impl PreparedGroup {
             .map_err(|error| OpenGroupError::Raft(error.to_string()))?;
         quorum.watch(raft.metrics());
         let supervisor = Supervisor::of_group(group.get());
+        let read_lease = ReadLease::new(config.safe_read_lease(), replica.clock.clone());
         watchdog::start(&replica, config.apply_deadline, supervisor.clone());
         let handle = GroupHandle {
             inner: Arc::new(GroupInner {
@@ -357,6 +382,8 @@ impl PreparedGroup {
                 damaged_entries,
                 lost_records: Mutex::new(lost_records),
                 lost_records_lock: tokio::sync::Mutex::default(),
+                has_used_old_log: AtomicBool::new(false),
+                read_lease,
                 file_counts: Mutex::default(),
                 scrub_stage: Mutex::default(),
                 comparison: Mutex::default(),
@@ -396,13 +423,14 @@ impl PreparedGroup {
 }
 
 impl GroupHandle {
-    /// Reports a fault when the Raft library stops. If the log has failed, this method reports the error of the log as
-    /// the root cause.
+    /// Reports a fault when the Raft library stops, or a write of the store has failed. If the log has failed, this method
+    /// reports the error of the log as the root cause.
     fn watch_for_faults(&self) {
         // The metrics change with every append. The channel of votes rarely changes, and closes when the library stops.
         let (metrics, mut votes) = (self.inner.raft.metrics(), self.inner.raft.watch_vote_progress());
         let (interval, mut is_closed) = (self.inner.config.heartbeat, false);
         let (supervisor, log) = (self.supervisor().clone(), self.inner.log.clone());
+        let engine = Arc::downgrade(&self.replica().engine);
         self.supervisor().start("faults", async move {
             let fault = loop {
                 let stopped = metrics.borrow_watched().running_state.clone().err();
@@ -413,6 +441,10 @@ impl GroupHandle {
                     (Some(error), None) => break error.to_string(),
                     (None, None) if is_closed => return,
                     (None, None) => {}
+                }
+                // A replica that waits for a snapshot applies no entry, so the Raft library would not notice.
+                if let Some(Err(error)) = engine.upgrade().map(|engine| engine.check_fault()) {
+                    break error.to_string();
                 }
                 is_closed = tokio::select! {
                     changed = votes.changed() => changed.is_err(),

@@ -14,8 +14,8 @@ mod tests;
 use std::io;
 use std::ops::Bound;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use elastickv_sys::file_encryption;
@@ -54,13 +54,15 @@ pub(super) struct TableInfo {
 
 pub(super) struct TableFile {
     pub(super) info: TableInfo,
-    /// `None` if the file is too damaged to be opened.
-    reader: Option<TableReader>,
+    /// Empty until the file could be opened.
+    reader: OnceLock<TableReader>,
     /// The size of both files.
     disk_bytes: u64,
     /// Whether the manifest lists the table. If not, its files are removed with the last reference.
     pub(super) is_listed: AtomicBool,
     is_damaged: AtomicBool,
+    /// Whether a read has ever returned a lost value because of these files.
+    pub(super) has_failed_values: AtomicBool,
     /// Cleared when newer entries hide all lost values.
     pub(super) may_have_lost_values: AtomicBool,
     tree: Arc<KeyspaceTree>,
@@ -76,23 +78,29 @@ impl TableFile {
         Self {
             may_have_lost_values: info.has_lost_values.into(),
             info,
-            reader: None,
+            reader: OnceLock::new(),
             disk_bytes: 0,
             is_listed: is_listed.into(),
             is_damaged: false.into(),
+            has_failed_values: false.into(),
             tree: tree.clone(),
         }
     }
 
     /// Opens a table of the manifest.
     pub(super) fn open(tree: &Arc<KeyspaceTree>, info: TableInfo) -> Result<Self> {
-        let mut table = Self::unopened(tree, info, true);
-        table.measure();
-        table.reader = table.open_reader().ok();
-        if table.reader.is_none() {
+        let table = Self::open_kept(tree, info);
+        if table.trusted_reader().is_none() {
             table.salvage()?;
         }
         Ok(table)
+    }
+
+    /// Reads nothing of the table.
+    pub(super) fn open_kept(tree: &Arc<KeyspaceTree>, info: TableInfo) -> Self {
+        let mut table = Self::unopened(tree, info, true);
+        table.measure();
+        table
     }
 
     /// Writes and syncs a table with at least one entry. The caller must sync the directories of both files.
@@ -117,7 +125,6 @@ impl TableFile {
         table.write(&bytes)?;
         manifest::overwrite(tree.files(), &table.path(KEY_LISTS), table.label(KEY_LISTS), &key_list)?;
         table.measure();
-        table.reader = Some(table.open_reader()?);
         Ok(table)
     }
 
@@ -137,11 +144,7 @@ impl TableFile {
         self.tree.disk_bytes.fetch_add(self.disk_bytes, Ordering::Relaxed);
     }
 
-    fn open_reader(&self) -> io::Result<TableReader> {
-        TableReader::open(&self.tree, &self.info, self.path(TABLES))
-    }
-
-    fn path(&self, directory: &str) -> PathBuf {
+    pub(super) fn path(&self, directory: &str) -> PathBuf {
         self.tree.dir.join(directory).join(self.info.id.to_string())
     }
 
@@ -164,7 +167,13 @@ impl TableFile {
     }
 
     fn trusted_reader(&self) -> Option<&TableReader> {
-        self.reader.as_ref().filter(|_| !self.is_damaged())
+        if self.is_damaged() {
+            return None;
+        }
+        self.reader.get().or_else(|| {
+            let reader = TableReader::open(&self.tree, &self.info, self.path(TABLES)).ok()?;
+            Some(self.reader.get_or_init(|| reader))
+        })
     }
 
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<Entry>> {
@@ -216,9 +225,44 @@ impl TableFile {
 
     /// Reads both files. Fails only if their damage cannot be salvaged.
     pub(super) fn verify(&self) -> Result<()> {
-        let is_intact = checksum(&self.read_file(TABLES)?) == self.info.checksum
-            && checksum(&self.read_file(KEY_LISTS)?) == self.info.key_list_checksum;
-        if is_intact { Ok(()) } else { self.salvage().map(drop) }
+        if self.is_intact()? { Ok(()) } else { self.salvage().map(drop) }
+    }
+
+    fn is_intact(&self) -> Result<bool> {
+        Ok(checksum(&self.read_file(TABLES)?) == self.info.checksum
+            && checksum(&self.read_file(KEY_LISTS)?) == self.info.key_list_checksum)
+    }
+
+    /// Reads a damaged table again, and ends the verdict if it is intact now.
+    pub(super) fn review_damage(&self) {
+        if !self.is_damaged() {
+            return;
+        }
+        self.forget_salvaged();
+        if self.is_intact().unwrap_or(false) {
+            self.is_damaged.store(false, Ordering::Release);
+            self.tree.damage.record_readable(&self.path(TABLES));
+        }
+    }
+
+    /// The entries that the files have now. This has no effect on the verdict.
+    pub(super) fn remaining_entries(&self) -> Result<Vec<Entry>> {
+        self.read_remains().map(|(entries, _)| entries)
+    }
+
+    /// Also returns the directories of the damaged files.
+    fn read_remains(&self) -> Result<(Vec<Entry>, Vec<&'static str>)> {
+        let table = self.read_file(TABLES)?;
+        let list = self.read_file(KEY_LISTS)?;
+        let is_table_intact = checksum(&table) == self.info.checksum;
+        let is_list_intact = checksum(&list) == self.info.key_list_checksum;
+        let entries = if is_table_intact {
+            key_list::intact_entries(&table)
+        } else {
+            key_list::combine(&table, &list, is_list_intact)
+        };
+        let damaged = [(!is_table_intact).then_some(TABLES), (!is_list_intact).then_some(KEY_LISTS)];
+        Ok((entries, damaged.into_iter().flatten().collect()))
     }
 
     /// The next read tries the files again. An error of the disk may have been temporary.
@@ -234,30 +278,28 @@ impl TableFile {
         if let Some((_, entries)) = salvaged.iter().find(|(id, _)| *id == self.info.id) {
             return Ok(entries.clone());
         }
-        let table = self.read_file(TABLES)?;
-        let list = self.read_file(KEY_LISTS)?;
-        let is_table_intact = checksum(&table) == self.info.checksum;
-        let is_list_intact = checksum(&list) == self.info.key_list_checksum;
-        let entries: Arc<[Entry]> = if is_table_intact {
-            key_list::intact_entries(&table)
-        } else {
-            key_list::combine(&table, &list, is_list_intact)
+        let (entries, damaged) = self.read_remains()?;
+        let entries = Arc::<[Entry]>::from(entries);
+        if damaged.is_empty() && !self.is_damaged() {
+            // Only the previous read has failed.
+            return Ok(entries);
         }
-        .into();
+        let was_damaged = self.is_damaged.swap(true, Ordering::AcqRel);
         let is_complete = entries.len() as u64 == self.info.entries
             && entries.first().is_some_and(|entry| entry.key == self.info.first)
             && entries.last().is_some_and(|entry| entry.key == self.info.last);
         if !is_complete {
             return Err(self.tree.report_lost_keys(&self.path(TABLES)));
         }
-        self.may_have_lost_values.store(true, Ordering::Release);
-        if !self.is_damaged.swap(true, Ordering::AcqRel) {
-            for (directory, is_intact) in [(TABLES, is_table_intact), (KEY_LISTS, is_list_intact)] {
-                if !is_intact {
-                    self.tree.damage.record(&self.path(directory));
-                }
-            }
+        self.tree.damage.record_readable(&self.path(TABLES));
+        if entries.iter().any(|entry| entry.value.as_deref() == Some(LOST_VALUE)) {
+            self.may_have_lost_values.store(true, Ordering::Release);
+            self.has_failed_values.store(true, Ordering::Release);
         }
+        if !was_damaged {
+            damaged.into_iter().for_each(|directory| self.tree.damage.record(&self.path(directory)));
+        }
+
         salvaged.truncate(MAX_SALVAGED_TABLES - 1);
         salvaged.push_front((self.info.id, entries.clone()));
         Ok(entries)
@@ -268,7 +310,7 @@ impl TableFile {
         self.tree
             .files()
             .read_what_is_left(&path, self.label(directory))
-            .map_err(|error| self.tree.context.system(&path.display().to_string(), &error))
+            .map_err(|error| self.tree.context.unreadable(format!("{}: {error}", path.display())))
     }
 }
 
@@ -278,11 +320,14 @@ impl Drop for TableFile {
         self.tree.disk_bytes.fetch_sub(self.disk_bytes, Ordering::Relaxed);
         self.tree.open_files.remove(&self.info.id);
         self.forget_salvaged();
+        if self.is_damaged() {
+            self.tree.damage.record_readable(&self.path(TABLES));
+        }
         if *self.is_listed.get_mut() {
             return;
         }
         for path in [self.path(KEY_LISTS), self.path(TABLES)] {
-            if let Err(error) = self.tree.files().remove(&path)
+            if let Err(error) = self.tree.files().remove_file(&path)
                 && error.kind() != io::ErrorKind::NotFound
             {
                 tracing::warn!(%error, file = %path.display(), "an unused file stays until the next start");

@@ -114,7 +114,8 @@ impl TableReader {
         let file = tree
             .open_files
             .get_or_insert_with(id, || tree.files().open_labelled(path, OpenMode::Read, label))?;
-        let block = read_block(&*file, handle, kind)?;
+        // The next attempt opens the file again, because an error can also spoil its handle.
+        let block = read_block(&*file, handle, kind).inspect_err(|_| drop(tree.open_files.remove(id)))?;
         cache.insert_block((tree.cache_id, *id).into(), handle.offset(), block.clone());
         Ok(block)
     }

@@ -63,7 +63,7 @@ fn lsm_tree_and_the_engine_read_the_tables_of_each_other() {
     for count in [1, 40, 7000] {
         let entries = random_entries(count, &mut random);
         let ours = TableFile::create(&tree, &entries).unwrap();
-        check_reader(ours.reader.as_ref().unwrap(), &entries, &mut random);
+        check_reader(ours.trusted_reader().unwrap(), &entries, &mut random);
 
         let cache = Arc::new(Cache::with_capacity_bytes(1 << 20));
         let read = Table::recover(ours.path(TABLES), Checksum::from_raw(0), 0, 0, cache, None, false, false)
