@@ -9,12 +9,13 @@ use std::sync::atomic::{AtomicI64, AtomicU64};
 use std::time::Duration;
 use std::{io, mem};
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow, ensure};
 use elastickv::simulation::{self, Channel, ClientConnection, Environment, Machine};
 use elastickv_kek::{Kek, KekUri};
 use elastickv_proto as pb;
 use elastickv_repository::{BackupError, Location, Repository};
 use elastickv_sys::clock::{Clock, MonotonicTime};
+use elastickv_test_support::failing_files::{FailingFiles, FailureRules};
 use elastickv_test_support::random::SeededRandom;
 use elastickv_tests::client::{CallError, CallResult, NodeClient, RangeAdmin};
 use elastickv_tests::endpoint::Endpoint;
@@ -65,12 +66,16 @@ pub struct Node {
 #[derive(Debug)]
 pub struct NodeState {
     pub disk: Disk,
+    /// Errors of file calls that change nothing on the disk. A crash does not end them.
+    pub failures: FailureRules,
     /// Whether a fault has ever damaged a file.
     pub was_damaged: bool,
     process: Option<Process>,
     is_destroyed: bool,
     /// While this is above zero, the node runs no code. Its clocks continue.
     pub pauses: u32,
+    /// Like a pause, but the monotonic clock stands still.
+    pub is_suspended: bool,
     /// The monotonic clock advances only in every n-th step.
     pub slowdown: u64,
 }
@@ -80,6 +85,10 @@ struct Process {
     runtime: Runtime,
     clock: Arc<NodeClock>,
     failure: JoinHandle<Result<()>>,
+    /// Why the process has ended after a failed file call.
+    fault: Option<String>,
+    /// The failed file calls of earlier processes.
+    earlier_failed_calls: u64,
     paused_ms: u64,
     listener: mpsc::UnboundedSender<ClientConnection>,
     /// These tasks run on the runtime of the clients, so a crash can end them.
@@ -147,7 +156,7 @@ impl Cluster {
         let clock =
             Arc::new(NodeClock { uptime_ms: AtomicU64::new(0), wall_offset_ms: node.wall_offset_ms.clone() });
         let environment = Environment {
-            files: Arc::new(state.disk.clone()),
+            files: FailingFiles::with_rules(Arc::new(state.disk.clone()), state.failures.clone()),
             clock: clock.clone(),
             random: SeededRandom::shared(self.random.lock().random()),
             machine: Arc::new(SimulatedMachine {
@@ -163,8 +172,16 @@ impl Cluster {
             simulation::start(&self.command_line(node.host), environment, accepted)?
         };
         self.network.listen(node.host, runtime.handle().clone(), gateway);
-        state.process =
-            Some(Process { runtime, clock, failure, paused_ms: 0, listener, connections: JoinSet::new() });
+        state.process = Some(Process {
+            runtime,
+            clock,
+            failure,
+            fault: None,
+            earlier_failed_calls: state.failures.failed_calls(),
+            paused_ms: 0,
+            listener,
+            connections: JoinSet::new(),
+        });
         Ok(())
     }
 
@@ -250,8 +267,10 @@ impl Cluster {
     }
 
     fn command_line(&self, host: Host) -> Vec<String> {
-        let voters: Vec<_> =
-            (1..=VOTERS).map(Host).map(|voter| format!("{voter}={}", address(voter))).collect();
+        let voters: Vec<_> = (1..=VOTERS.min(self.nodes.len()))
+            .map(Host)
+            .map(|voter| format!("{voter}={}", address(voter)))
+            .collect();
         let flags = [
             "elastickv".to_owned(),
             format!("--node-name={host}"),
@@ -275,7 +294,9 @@ impl Node {
     fn new(host: Host) -> Self {
         let state = NodeState {
             disk: Disk::with_directory("/data".as_ref()),
+            failures: FailureRules::default(),
             was_damaged: false,
+            is_suspended: false,
             process: None,
             is_destroyed: false,
             pauses: 0,
@@ -303,7 +324,10 @@ impl Node {
 
     fn step(&self) -> Result<()> {
         let mut state = self.state();
-        let NodeState { process: Some(process), pauses, slowdown, disk, .. } = &mut *state else {
+        let NodeState {
+            process: Some(process), pauses, slowdown, disk, failures, is_suspended: false, ..
+        } = &mut *state
+        else {
             return Ok(());
         };
         // A node may stop because its disk has failed.
@@ -315,9 +339,18 @@ impl Node {
         process.step(process::now_ms().is_multiple_of(*slowdown));
         if process.failure.is_finished() && !disk.has_failed() {
             let result = (&mut process.failure).now_or_never().context("the node has no result")??;
-            bail!("{} has stopped: {:#}", self.host, result.err().context("the node has no error")?);
+            let error = result.err().context("the node has no error")?;
+            let is_excused =
+                failures.failed_calls() > process.earlier_failed_calls && simulation::is_restarted(&error);
+            ensure!(is_excused, "{} has stopped: {error:#}", self.host);
+            process.fault = Some(format!("{error:#}"));
         }
         Ok(())
+    }
+
+    /// Set if the process has ended in a way after which a service manager starts it again.
+    pub fn fault(&self) -> Option<String> {
+        self.state().process.as_ref()?.fault.clone()
     }
 }
 

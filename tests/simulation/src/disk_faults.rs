@@ -32,7 +32,7 @@ use crate::scenario::check_replicas;
 pub const SETTINGS: [&str; 3] = ["--testing-tiny-stores", "--scrub-interval=4s", "--scrub-rate=1GiB"];
 const ROUNDS: usize = 3;
 /// The keys with the second prefix are in a data group, if the run has one.
-const PREFIXES: [&str; 2] = ["a", "m"];
+pub const PREFIXES: [&str; 2] = ["a", "m"];
 const CALL_TIME: Duration = Duration::from_millis(500);
 const WRITE_INTERVAL: Duration = Duration::from_millis(40);
 /// Long enough for a pass of the scrub, and for the repair after it.
@@ -59,7 +59,7 @@ enum DiskFault {
 }
 
 /// The value of each key whose last write was acknowledged. `None` after a deletion.
-type Model = Mutex<BTreeMap<Bytes, Option<Bytes>>>;
+pub type Model = Mutex<BTreeMap<Bytes, Option<Bytes>>>;
 
 pub async fn exercise(cluster: Arc<Cluster>, mut random: StdRng) -> Result<Report> {
     cluster.form().await?;
@@ -93,7 +93,7 @@ pub async fn exercise(cluster: Arc<Cluster>, mut random: StdRng) -> Result<Repor
 }
 
 /// Writes each key once, and deletes some keys once. So a late write with an unknown outcome overwrites nothing.
-async fn keep_writing(cluster: &Cluster, prefix: &str, model: &Model, mut random: StdRng) -> Result<()> {
+pub async fn keep_writing(cluster: &Cluster, prefix: &str, model: &Model, mut random: StdRng) -> Result<()> {
     for number in 0_u64.. {
         let client = cluster.clients().choose(&mut random).context("no nodes")?.with_deadline(CALL_TIME);
         let key = Bytes::from(format!("{prefix}/{:03}/{number}", random.random_range(0..1000)));
@@ -118,7 +118,7 @@ async fn keep_writing(cluster: &Cluster, prefix: &str, model: &Model, mut random
     Ok(())
 }
 
-async fn check_values(cluster: &Cluster, model: &BTreeMap<Bytes, Option<Bytes>>) -> Result<()> {
+pub async fn check_values(cluster: &Cluster, model: &BTreeMap<Bytes, Option<Bytes>>) -> Result<()> {
     let scan = |client: elastickv_tests::client::NodeClient| async move {
         client.scan_all(Consistency::Linearizable).await
     };

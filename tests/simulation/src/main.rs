@@ -26,6 +26,7 @@ mod healing;
 mod keys;
 mod network;
 mod objects;
+mod outages;
 mod policy;
 mod process;
 mod queues;
@@ -112,6 +113,8 @@ enum Clients {
     Verdicts,
     /// Disks that fail, fill up and damage any file. Tests that the cluster heals, and keeps all writes.
     Disks,
+    /// File calls fail for a while, on any nodes and at any time. Tests that the cluster returns with all writes.
+    Outages,
     /// Jumps of any subset of the clocks. Tests expiry, and the retention of backups.
     Clocks,
     /// A year of the key policy, with a second for each day.
@@ -133,6 +136,7 @@ fn main() -> Result<ExitCode> {
             report.problems.is_empty()
         }
         Command::Regression(options) => {
+            options.without.inspect(|rule| rule.disable());
             let result = process::simulate(0, options.log.as_deref(), || regressions::run(options.name));
             println!("{}", result.as_ref().map_or_else(|error| format!("{error:#}"), String::clone));
             result.is_ok()

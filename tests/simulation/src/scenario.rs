@@ -25,13 +25,12 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::cluster::{Cluster, VOTERS};
-use crate::disk_faults;
 use crate::faults::{self, Fault};
-use crate::healing;
 use crate::network::Quality;
 use crate::report::{Counts, Report};
 use crate::{
-    Clients, RunOptions, adapters, atomicity, backups, events, expiry, keys, objects, process, queues,
+    Clients, RunOptions, adapters, atomicity, backups, disk_faults, events, expiry, healing, keys, objects,
+    process, queues,
 };
 
 pub const FAULT_PERIOD: Duration = Duration::from_secs(10);
@@ -123,13 +122,18 @@ pub fn run(seed: u64, options: &RunOptions) -> Result<Report> {
     };
     let clients = options.clients.unwrap_or(default);
     let mut settings = plan.settings(options);
-    if matches!(clients, Clients::Disks | Clients::Healing | Clients::Verdicts) {
+    if matches!(clients, Clients::Disks | Clients::Outages | Clients::Healing | Clients::Verdicts) {
         settings.extend(disk_faults::SETTINGS.map(String::from));
     }
-    let nodes = if clients == Clients::Disks { VOTERS } else { plan.nodes };
+    let nodes = match clients {
+        Clients::Outages if seed % 4 == 3 => 1,
+        Clients::Disks | Clients::Outages => VOTERS,
+        _ => plan.nodes,
+    };
     let cluster = Cluster::new(random.random(), nodes, quality, settings)?;
     let result = match clients {
         Clients::Disks => cluster.run(disk_faults::exercise(cluster.clone(), random)),
+        Clients::Outages => cluster.run(crate::outages::exercise(cluster.clone(), random)),
         Clients::Grpc => cluster.run(exercise(cluster.clone(), plan, random)),
         Clients::Adapters => cluster.run(adapters::exercise(cluster.clone(), plan, random, 1)),
         Clients::BusyAdapters => cluster.run(adapters::exercise(cluster.clone(), plan, random, 4)),

@@ -54,9 +54,10 @@ fn the_first_seeds_find_no_problem() -> Result<()> {
 #[test]
 #[ignore = "gate: slow"]
 fn more_seeds_find_no_problem() -> Result<()> {
-    for clients in
-        ["grpc", "adapters", "sqs", "s3", "events", "backups", "healing", "verdicts", "clocks", "disks"]
-    {
+    for clients in [
+        "grpc", "adapters", "sqs", "s3", "events", "backups", "healing", "verdicts", "clocks", "disks",
+        "outages",
+    ] {
         ensure!(simulate(&["many", "--first=2", "--seeds=1", "--clients", clients])?.has_passed);
     }
     Ok(())
@@ -235,6 +236,7 @@ fn controls_without_the_rules_for_clock_steps_values_and_backups_are_lost() -> R
         ("clock-steps", "early expiry"),
         ("running-clocks", "early expiry"),
         ("observed-retention", "early deletion"),
+        ("steps-in-backups", "wrong moment"),
     ]
     .into_iter()
     .try_for_each(|(rule, problem)| control_with("--clients=clocks", rule, "crash", &[problem]))
@@ -399,6 +401,30 @@ fn control_damaged_rows_do_not_heal_without_repairs() -> Result<()> {
 fn the_cluster_heals_from_disk_faults() -> Result<()> {
     let seeds = elastickv_tests::scale::pick("32", "1000");
     ensure!(simulate(&["many", "--clients=disks", "--first=4", "--seeds", seeds])?.has_passed);
+    Ok(())
+}
+
+#[test]
+#[ignore = "release: slow"]
+fn the_cluster_returns_with_all_writes_after_its_file_calls_have_failed() -> Result<()> {
+    let seeds = elastickv_tests::scale::pick("40", "1000");
+    ensure!(simulate(&["many", "--clients=outages", "--seeds", seeds])?.has_passed);
+    Ok(())
+}
+
+#[test]
+#[ignore = "release: slow control"]
+fn controls_a_node_that_takes_an_error_for_a_loss_does_not_return() -> Result<()> {
+    [("start-retries", "has stopped"), ("kept-logs", "no return"), ("kept-stores", "no return")]
+        .into_iter()
+        .try_for_each(|(rule, problem)| control_with("--clients=outages", rule, "crash", &[problem]))
+}
+
+#[test]
+fn a_pause_that_the_system_clock_shows_ends_the_read_lease() -> Result<()> {
+    regression("suspended-leader")?;
+    let control = simulate(&["regression", "suspended-leader", "--without=lease-ends-at-pause"])?;
+    ensure!(control.text.contains("stale read"));
     Ok(())
 }
 

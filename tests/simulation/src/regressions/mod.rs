@@ -3,12 +3,14 @@
 mod budgets;
 mod commits;
 mod lanes;
+mod leases;
 mod restores;
 
 use std::sync::Arc;
 
 use anyhow::Result;
 use clap::{Args, ValueEnum};
+use elastickv_sys::safety_rules::SafetyRule;
 
 use crate::cluster::{Cluster, VOTERS};
 use crate::network::{Host, Link, Quality};
@@ -22,6 +24,9 @@ pub struct RegressionOptions {
     /// Print the logs of all nodes.
     #[arg(long, value_name = "FILTER")]
     pub log: Option<String>,
+    /// Disable a safety rule.
+    #[arg(long, value_name = "RULE")]
+    pub without: Option<SafetyRule>,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -50,11 +55,14 @@ pub enum Regression {
     LongTurns,
     /// The host loses its quorum during the commit of a guest from its own node.
     LocalGuest,
+    /// The machine of a leader is suspended, and resumes after the others have elected a new one.
+    SuspendedLeader,
 }
 
 pub fn run(regression: Regression) -> Result<String> {
     match regression {
         Regression::SlowFirstCommit => on_cluster(VOTERS, LONG_LINKS, commits::slow_first_commit),
+        Regression::SuspendedLeader => on_cluster(VOTERS, &[], leases::suspended_leader),
         Regression::SlowPurge => on_cluster(VOTERS, &[], commits::slow_purge),
         Regression::BlockedKeys => on_cluster(VOTERS, &[], restores::blocked_keys),
         Regression::DamageInPlan => on_cluster(VOTERS, &[], |cluster| restores::find_damage(cluster, true)),
