@@ -3,6 +3,8 @@
 mod damage;
 mod files;
 mod lost_rows;
+mod outages;
+mod removals;
 mod restarts;
 mod space;
 mod voters;
