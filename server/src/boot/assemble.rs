@@ -216,7 +216,8 @@ pub(crate) async fn assemble(
         file_keys,
         peers: peers.clone(),
         stopwatch: Stopwatch::new(clock.clone(), metrics.stages.clone()),
-        caches: StoreCaches::new(config.memory.block_cache, config.memory.row_cache), replaced: Mutex::default(),
+        caches: StoreCaches::new(config.memory.block_cache, config.memory.row_cache),
+        replaced: Mutex::default(),
     };
     let context = BootContext {
         config: &config,

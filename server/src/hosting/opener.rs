@@ -1,9 +1,9 @@
 //! Opens the log and the store of a group with the settings of this node.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use std::collections::BTreeSet;
 
 use elastickv_consensus::{
     GroupConfig, GroupHandle, GroupParts, GroupWaitReason, NodeKeys, OpenGroupError, OpenedLog,
@@ -62,8 +62,8 @@ pub struct GroupOpener {
     pub stopwatch: Stopwatch,
     /// Shared by the stores of all groups.
     pub caches: StoreCaches,
-/// The groups that have not started since their store was replaced.
-pub replaced: Mutex<BTreeSet<GroupId>>,
+    /// The groups that have not started since their store was replaced.
+    pub replaced: Mutex<BTreeSet<GroupId>>,
 }
 
 #[derive(Debug)]
@@ -146,12 +146,12 @@ impl GroupOpener {
         let (old, new) = (state_dir(&dir), new_state_dir(&dir));
         let unusable = |error| refusal::store_dir(&old, &error);
         // A disk that cannot read what it has just written would otherwise fill up with stores.
-if self.replaced.lock().contains(&group) {
-    let what = format!("cannot use the store in {}, which was just rebuilt: {reason}", old.display());
-    let remedy = "check the disk; a restart builds another store";
-    return Err(StopReason::refused("StoreUnusable", what, remedy).temporary());
-}
-tracing::error!(
+        if self.replaced.lock().contains(&group) {
+            let what = format!("cannot use the store in {}, which was just rebuilt: {reason}", old.display());
+            let remedy = "check the disk; a restart builds another store";
+            return Err(StopReason::refused("StoreUnusable", what, remedy).temporary());
+        }
+        tracing::error!(
             store = %old.display(), reason,
             "cannot use the store; it stays, and is tried again, until a new one has all its data"
         );
@@ -193,8 +193,9 @@ tracing::error!(
         report: impl Fn(Option<GroupWaitReason>),
     ) -> Result<Option<GroupHandle>, StopReason> {
         let progress = group.progress();
-        if !is_replacement { self.replaced.lock().remove(&id);
- return Ok(Some(report_waits(group.start(), progress, report).await?));
+        if !is_replacement {
+            self.replaced.lock().remove(&id);
+            return Ok(Some(report_waits(group.start(), progress, report).await?));
         }
         let completed = Box::pin(group.complete_store(self.wait_for_old_store(id)));
         let is_complete = report_waits(completed, progress, report).await.map_err(may_pass)?;
@@ -209,7 +210,7 @@ tracing::error!(
             let aside = in_place(|| set_store_aside(files, &dir)).map_err(unusable)?;
             in_place(|| files.rename(&new, &old).and_then(|()| files.sync_dir(&dir))).map_err(unusable)?;
             self.replaced.lock().insert(id);
-tracing::warn!(group = %id, ?aside, "a new store has replaced the old one, which was set aside");
+            tracing::warn!(group = %id, ?aside, "a new store has replaced the old one, which was set aside");
         }
         Ok(None)
     }

@@ -98,9 +98,9 @@ impl Files for LossyFiles {
         self.inner.rename(from, to)?;
         let mut pending = self.pending.lock();
         pending.retain(|file, _| !file.starts_with(to));
-let moved = Vec::from_iter(pending.extract_if(|file, _| file.starts_with(from)));
-pending.extend(moved.into_iter().map(|(file, writes)| (to.join(file.trim_prefix(from)), writes)));
-Ok(())
+        let moved = Vec::from_iter(pending.extract_if(|file, _| file.starts_with(from)));
+        pending.extend(moved.into_iter().map(|(file, writes)| (to.join(file.trim_prefix(from)), writes)));
+        Ok(())
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {

@@ -128,9 +128,11 @@ impl TestNode {
             match (client.scan_all(Consistency::Linearizable).await, self.process.ended()) {
                 (Err(error), None) if TRANSIENT_ERRORS.contains(&error.reason.as_str()) => {
                     let groups = match client.describe().await {
- Err(waits) if waits.to_string().contains(WAITING_FOR_FILES) => return Ok(Some((Err(waits), None))),
- described => described?.groups,
-};
+                        Err(waits) if waits.to_string().contains(WAITING_FOR_FILES) => {
+                            return Ok(Some((Err(waits), None)));
+                        }
+                        described => described?.groups,
+                    };
                     let needs_recovery =
                         groups.iter().any(|group| group.obstacle.contains("cluster recover"));
                     if needs_recovery { Ok(None) } else { Err(error.into()) }

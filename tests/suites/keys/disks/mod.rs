@@ -64,14 +64,13 @@ fn hash_of(what: &(impl Hash + ?Sized)) -> u64 {
 /// entries, and all other files. The files of the store and the log are not hashed directly, because crash recovery can
 /// change their bytes.
 fn contents(dir: &Path) -> Result<BTreeMap<PathBuf, u64>> {
-    
     let scratch = tempfile::tempdir_in(dir.parent().context("no parent")?)?;
     let copied = scratch.path().join("copy");
     copy(dir, &copied)?;
     let files = kek::files_of(&copied)?;
     let mut found = pairs(files.clone(), &copied.join(STORE))?;
     found.extend(pairs(files.clone(), &copied.join(NEW_STORE))?);
-found.extend(entries(files, &copied.join(LOG))?);
+    found.extend(entries(files, &copied.join(LOG))?);
     add_files(dir, &[STORE, NEW_STORE, LOG].map(|part| dir.join(part)), &mut found)?;
     Ok(found)
 }

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use elastickv_consensus::{NodeKeysError, StoredGroup, differing_cutovers, key_table};
+use elastickv_datadir::{new_state_dir, state_dir};
 use elastickv_engine::{EngineError, LsmEngine, LsmOptions, SharedEngine};
 use elastickv_fsm::{GroupState, PerformError};
 use elastickv_keyring::{KeyTable, Sidecar};
@@ -17,7 +18,6 @@ use elastickv_types::{ClusterId, FullNodeId, GroupId, LogIndex};
 
 use crate::data_dir::DataDir;
 use used_epochs::UsedEpochs;
-use elastickv_datadir::{new_state_dir, state_dir};
 
 /// The part of a sidecar that comes from the replicated state.
 #[derive(Clone, Debug)]
@@ -151,14 +151,15 @@ impl LocalKeyState {
         group: GroupId,
     ) -> Result<Option<StoreProblem>, LocalKeyStateError> {
         let (engine, problem) = open_store_or_replacement(dir, group)?;
-let Some(engine) = engine else { return Ok(problem) };
+        let Some(engine) = engine else { return Ok(problem) };
         let applied = match StoredGroup::read(group, &engine, &dir.files, &dir.group_dir(group)) {
             Ok(stored) => stored.applied,
             Err(error @ PerformError::Engine(_)) => return Err(error.into()),
             Err(error) => return Ok(Some(StoreProblem::Unreadable(error))),
         };
         self.used_epochs.scan_rows(&engine, group, applied.generation)?;
-        self.damaged_files.extend(engine.damage().last_file); Ok(problem)
+        self.damaged_files.extend(engine.damage().last_file);
+        Ok(problem)
     }
 
     fn read_control_group(dir: &DataDir) -> Result<Self, LocalKeyStateError> {
@@ -175,7 +176,7 @@ let Some(engine) = engine else { return Ok(problem) };
             })
         };
         let (engine, problem) = open_store_or_replacement(dir, GroupId::CONTROL)?;
-let Some(engine) = engine else { return without_store(None, problem) };
+        let Some(engine) = engine else { return without_store(None, problem) };
         let stored = match StoredGroup::read(GroupId::CONTROL, &engine, &dir.files, &dir.control_dir()) {
             Ok(stored) => stored,
             Err(error @ PerformError::Engine(_)) => return Err(error.into()),
@@ -228,11 +229,14 @@ fn open_store_or_replacement(
     })
 }
 
-fn open_store(dir: &DataDir, state: PathBuf) -> Result<Result<SharedEngine, StoreProblem>, LocalKeyStateError> {
+fn open_store(
+    dir: &DataDir,
+    state: PathBuf,
+) -> Result<Result<SharedEngine, StoreProblem>, LocalKeyStateError> {
     if !dir.files.exists(&state)? {
         return Ok(Err(StoreProblem::Missing { dir: state }));
     }
-let options = LsmOptions { files: dir.files.clone(), ..LsmOptions::default() };
+    let options = LsmOptions { files: dir.files.clone(), ..LsmOptions::default() };
     match LsmEngine::open(&state, options) {
         Ok(engine) => Ok(Ok(Arc::new(engine))),
         Err(error @ EngineError::Unopenable { .. }) => Ok(Err(StoreProblem::Unopenable(error))),
