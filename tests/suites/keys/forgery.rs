@@ -329,6 +329,10 @@ async fn replicas_that_differ_in_different_parts_are_rebuilt_one_after_the_other
             .await?;
     }
     put(&cluster, "part/3", NEW).await?;
+    // So far, a victim may only have noticed the difference of the other one, while the third node was starting.
+    for victim in victims {
+        wait_for_damage(victim, GROUPS[1], |damage| damage.rebuilds > 0).await?;
+    }
     wait_until_healthy(&cluster).await?;
     cluster.check_group_digests().await?;
     for node in cluster.nodes() {
