@@ -415,9 +415,28 @@ fn the_cluster_returns_with_all_writes_after_its_file_calls_have_failed() -> Res
 #[test]
 #[ignore = "release: slow control"]
 fn controls_a_node_that_takes_an_error_for_a_loss_does_not_return() -> Result<()> {
-    [("start-retries", "has stopped"), ("kept-logs", "no return"), ("kept-stores", "no return")]
+    [("start-retries", "has stopped"), ("kept-logs", "no return")]
         .into_iter()
         .try_for_each(|(rule, problem)| control_with("--clients=outages", rule, "crash", &[problem]))
+}
+
+#[test]
+#[ignore = "release: slow control"]
+fn unreadable_stores_return_only_if_they_are_kept() -> Result<()> {
+    regression("unreadable-stores")?;
+    ensure!(
+        simulate(&["regression", "unreadable-stores", "--without=kept-stores"])?.text.contains("no return")
+    );
+    Ok(())
+}
+
+#[test]
+#[ignore = "release: slow control"]
+fn a_leader_that_cannot_read_hands_over_only_with_its_rule() -> Result<()> {
+    regression("unreadable-leader")?;
+    let control = simulate(&["regression", "unreadable-leader", "--without=failing-reads-step-down"])?;
+    ensure!(control.text.contains("the leader stays"));
+    Ok(())
 }
 
 #[test]

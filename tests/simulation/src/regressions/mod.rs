@@ -5,6 +5,7 @@ mod commits;
 mod lanes;
 mod leases;
 mod restores;
+mod unreadable_files;
 
 use std::sync::Arc;
 
@@ -57,12 +58,22 @@ pub enum Regression {
     LocalGuest,
     /// The machine of a leader is suspended, and resumes after the others have elected a new one.
     SuspendedLeader,
+    /// All nodes start while they cannot read their tables, which have the only copies of the rows.
+    UnreadableStores,
+    /// The leader cannot read its tables.
+    UnreadableLeader,
 }
 
 pub fn run(regression: Regression) -> Result<String> {
     match regression {
         Regression::SlowFirstCommit => on_cluster(VOTERS, LONG_LINKS, commits::slow_first_commit),
         Regression::SuspendedLeader => on_cluster(VOTERS, &[], leases::suspended_leader),
+        Regression::UnreadableStores => {
+            on_cluster(VOTERS, unreadable_files::FLAGS, unreadable_files::all_stores)
+        }
+        Regression::UnreadableLeader => {
+            on_cluster(VOTERS, unreadable_files::FLAGS, unreadable_files::tables_of_the_leader)
+        }
         Regression::SlowPurge => on_cluster(VOTERS, &[], commits::slow_purge),
         Regression::BlockedKeys => on_cluster(VOTERS, &[], restores::blocked_keys),
         Regression::DamageInPlan => on_cluster(VOTERS, &[], |cluster| restores::find_damage(cluster, true)),
