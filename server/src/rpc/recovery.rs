@@ -134,8 +134,14 @@ impl Recovery for RecoveryService {
             RangesError::Failed(cause) => self.node.ranges_refusal(RangesError::RecoveryRefused(cause)),
             other => self.node.ranges_refusal(other),
         };
-        let response =
-            if request.dry_run { self.plan(&lost, request).await } else { self.run(&lost, &request).await };
+        if request.dry_run {
+            return Ok(Response::new(self.plan(&lost, request).await.map_err(refusal)?));
+        }
+        let response = self.run(&lost, &request).await;
+        // A leader with a failing disk hands over as soon as another node is healthy. The caller then continues there.
+        if matches!(response, Err(RangesError::Failed(_))) {
+            self.node.balancer.leader().await.map_err(refusal)?;
+        }
         Ok(Response::new(response.map_err(refusal)?))
     }
 }
