@@ -25,7 +25,7 @@ function __fish_elastickv_using_subcommand
 end
 
 complete -c elastickv -n "__fish_elastickv_needs_command" -l node-name -d 'Name of this node; it cannot be changed later' -r
-complete -c elastickv -n "__fish_elastickv_needs_command" -l data-dir -d 'Directory for all data of this node' -r -F
+complete -c elastickv -n "__fish_elastickv_needs_command" -l data-dir -d 'Directory for all data of this node; the node waits until it exists' -r -F
 complete -c elastickv -n "__fish_elastickv_needs_command" -l cluster-name -d 'Name of the cluster; required to create or join one' -r
 complete -c elastickv -n "__fish_elastickv_needs_command" -l listen -d 'Address for clients and other nodes [default: 127.0.0.1:50051]' -r
 complete -c elastickv -n "__fish_elastickv_needs_command" -l advertise -d 'Address at which other nodes can reach this node [default: the address of --listen]' -r
@@ -89,7 +89,7 @@ complete -c elastickv -n "__fish_elastickv_needs_command" -f -a "dev" -d 'Run a 
 complete -c elastickv -n "__fish_elastickv_needs_command" -f -a "config" -d 'Inspect the settings without starting the node'
 complete -c elastickv -n "__fish_elastickv_needs_command" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l node-name -d 'Name of this node; it cannot be changed later' -r
-complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l data-dir -d 'Directory for all data of this node' -r -F
+complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l data-dir -d 'Directory for all data of this node; the node waits until it exists' -r -F
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l cluster-name -d 'Name of the cluster; required to create or join one' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l listen -d 'Address for clients and other nodes [default: 127.0.0.1:50051]' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand run" -l advertise -d 'Address at which other nodes can reach this node [default: the address of --listen]' -r
@@ -165,7 +165,7 @@ complete -c elastickv -n "__fish_elastickv_using_subcommand config; and not __fi
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and not __fish_seen_subcommand_from check help" -f -a "check" -d 'Show all settings and the source of each value, and open each file that they name'
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and not __fish_seen_subcommand_from check help" -f -a "help" -d 'Print this message or the help of the given subcommand(s)'
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l node-name -d 'Name of this node; it cannot be changed later' -r
-complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l data-dir -d 'Directory for all data of this node' -r -F
+complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l data-dir -d 'Directory for all data of this node; the node waits until it exists' -r -F
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l cluster-name -d 'Name of the cluster; required to create or join one' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l listen -d 'Address for clients and other nodes [default: 127.0.0.1:50051]' -r
 complete -c elastickv -n "__fish_elastickv_using_subcommand config; and __fish_seen_subcommand_from check" -l advertise -d 'Address at which other nodes can reach this node [default: the address of --listen]' -r

@@ -4,8 +4,9 @@
 //! Because the log is a file and not a pipe, the server never blocks on writing output.
 
 use std::ffi::OsString;
-use std::fs::{self, File};
+use std::fs::{self, DirBuilder, File};
 use std::io::Write;
+use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -57,6 +58,7 @@ impl Process {
         let log = File::options().create(true).append(true).open(&config.log);
         let mut log = log.with_context(|| format!("cannot write the log {}", config.log.display()))?;
         writeln!(log, "---- start ----")?;
+        create_data_dir(&config.arguments)?;
         let mut command = Command::new(&config.binary);
         command.args(&config.arguments).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         set_environment(&mut command, &config);
@@ -192,6 +194,16 @@ pub fn describe_exit(status: ExitStatus) -> String {
         Some(code) => format!("exit code {code}"),
         None => format!("signal {}", status.signal().unwrap_or_default()),
     }
+}
+
+/// A node does not create its data directory. This does it for a flag, as systemd does for its unit.
+fn create_data_dir(arguments: &[OsString]) -> Result<()> {
+    let mut words =
+        arguments.iter().filter_map(|argument| argument.to_str()).flat_map(|text| text.splitn(2, '='));
+    let Some(dir) = words.find(|word| *word == "--data-dir").and_then(|_| words.next()) else {
+        return Ok(());
+    };
+    DirBuilder::new().recursive(true).mode(0o700).create(dir).with_context(|| format!("cannot create {dir}"))
 }
 
 /// Do not pass the caller's `ELASTICKV_` variables on to the server.

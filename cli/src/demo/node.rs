@@ -53,6 +53,7 @@ impl DemoNode {
         let addresses =
             [self.address, self.redis_address, self.dynamodb_address, self.sqs_address, self.s3_address];
         let [address, redis, dynamodb, sqs, s3] = addresses.map(|address| address.to_string());
+        local_files::create_private_directory(&self.data_dir).map_err(file_error(&self.name))?;
         let kek = sandbox.kek_uri();
         let usual = [
             ["--node-name", &self.name],

@@ -144,7 +144,7 @@ mod tests {
         identity.cluster = Some((ClusterId::from_bytes([2; 16]), "demo".parse().unwrap()));
         write_identity(&SystemFiles, dir.path(), &identity).unwrap();
         let log = log_dir(&group_dir(dir.path(), GroupId::CONTROL));
-        files.create_dir_all(&log).unwrap();
+        SystemFiles.create_dir_all(&log).unwrap();
         files.open(&log.join("1.log"), OpenMode::New).unwrap();
         let local_state = DataDir::open(files, dir.path()).unwrap().local_key_state();
         assert_eq!(CliError::from(local_state.unwrap_err()).code(), Code::LogUnfit);

@@ -125,7 +125,7 @@ pub struct InitArgs {
     /// Directory for the files; it must be missing or empty (default: the name of the cluster)
     #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
     pub dir: Option<PathBuf>,
-    /// Data directory on each node (default: /var/lib/elastickv; on loopback, `data` in the directory of the node)
+    /// Data directory, which must exist on each node (default: /var/lib/elastickv; on loopback, `data` in the directory of the node)
     #[arg(long, value_name = "DIR", value_hint = ValueHint::DirPath)]
     pub data_dir: Option<String>,
     /// Another name under which clients reach the nodes, such as that of a load balancer; can be repeated

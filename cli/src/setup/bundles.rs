@@ -289,6 +289,11 @@ impl ClusterPlan {
                 private_files::create(&bundle.join("kek.conf"), UNIT_SETTINGS.as_bytes())
                     .map_err(file_error(bundle.display()))?;
             }
+            // A node never creates its data directory. One on another machine comes from the service manager.
+            if Path::new(self.data_dir(node)).is_relative() {
+                local_files::create_private_directory(&bundle.join(self.data_dir(node)))
+                    .map_err(file_error(bundle.display()))?;
+            }
             let header =
                 "# `man elastickv` lists all settings. Relative paths start at the directory of this file.";
             let settings = yaml(header, &self.settings(node, is_founder))?;
@@ -298,17 +303,20 @@ impl ClusterPlan {
         write().inspect_err(|_| drop(local_files::remove_directory(&bundle)))
     }
 
+    fn data_dir(&self, node: &PlannedNode) -> &str {
+        self.data_dir.as_deref().unwrap_or(if node.is_local() { "data" } else { "/var/lib/elastickv" })
+    }
+
     fn settings(&self, node: &PlannedNode, is_founder: bool) -> Mapping {
         let listen = |port: Option<u16>| {
             port.map_or("off".to_owned(), |port| format!("{}:{port}", node.listen_host()))
         };
-        let default_data_dir = if node.is_local() { "data" } else { "/var/lib/elastickv" };
         let founders: Vec<_> =
             self.nodes.iter().map(|node| format!("{}={}", node.name, node.address)).collect();
         let settings: [(&str, Value); 19] = [
             ("node-name", node.name.as_str().into()),
             ("cluster-name", self.name.to_string().into()),
-            ("data-dir", self.data_dir.as_deref().unwrap_or(default_data_dir).into()),
+            ("data-dir", self.data_dir(node).into()),
             ("advertise", node.address.as_str().into()),
             ("listen", listen(node.own_port()).into()),
             ("redis-listen", listen(node.port(self.redis_port)).into()),

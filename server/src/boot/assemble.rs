@@ -43,7 +43,7 @@ pub(crate) async fn lock_data_dir(config: &Config, startup: &Startup) -> Result<
     let files = config.testing.files().map_err(unusable)?;
     let clock = config.testing.clock();
     config.testing.activate().map_err(unusable)?;
-    // Here, most failed calls mean a wrong path or owner. So the layer sees none of them, and the error decides.
+    // The layer sees none of these calls, so the error alone decides whether it may pass.
     let mut retries = Retries::new(&WatchedFiles::new(files.clone(), clock.clone()));
     while let Err(stop) = in_place(|| checks::lock(&files, &config.data_dir)).map(std::mem::forget) {
         startup.wait_for_retry(&mut retries, stop).await?;
@@ -113,6 +113,7 @@ impl BootContext<'_> {
         let unwrapped = if keys.initialized() { None } else { self.unlock_files().await? };
         in_place(|| checks::check_has_data(self.files, &self.config.data_dir, self.identity))?;
         in_place(|| checks::probe_file_system(self.files, &self.config.data_dir))?;
+        in_place(|| checks::create_first_group_dir(self.files, &self.config.data_dir, self.identity))?;
         let store = in_place(|| opener.open_store(group))?;
         in_place(|| checks::check_cluster_version(&*store.engine))?;
         let report_wait = || self.startup.set_waiting(Some(GroupWaitReason::LogEntries));

@@ -1,12 +1,13 @@
 //! The checks that run before anything in the data directory is used.
 
+use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use elastickv_consensus::OpenGroupError;
 use elastickv_datadir::LockError;
 use elastickv_engine::Engine;
 use elastickv_fsm::{SupportedVersions, read_cluster_version};
-use elastickv_sys::files::{FileLock, SharedFiles, is_outage};
+use elastickv_sys::files::{FileLock, SharedFiles};
 use elastickv_sys::{atomic_file, private_files};
 use elastickv_tls::NodeUri;
 use elastickv_types::GroupId;
@@ -18,17 +19,14 @@ use crate::refusal::{self, DISK_FULL};
 
 const PROBE: &str = ".probe";
 
-/// Creates the data directory and locks it. Only one process can hold the lock.
+/// Locks the data directory. Only one process can hold the lock.
+///
+/// The node never creates this directory. It may be on a volume that comes late, and founders without their data would
+/// create an empty cluster.
 pub fn lock(files: &SharedFiles, dir: &Path) -> Result<FileLock, StopReason> {
-    let unusable = |error: std::io::Error| {
-        let what = format!("cannot use the data directory {}: {error}", dir.display());
-        let remedy = "check that it exists, belongs to this user and is on a writable file system";
-        let stop = StopReason::refused("DataDirUnusable", what, remedy);
-        if is_outage(&error) { stop.temporary() } else { stop }
-    };
+    let unusable = |error| unusable_data_dir(dir, &error);
+    files.list(dir).map_err(unusable)?;
     elastickv_datadir::check_format(&**files, dir)?;
-    // If an existing directory cannot be examined, the error says only that it exists.
-    files.create_dir_all(dir).or_else(|error| files.exists(dir).and(Err(error))).map_err(unusable)?;
     restrict_access(dir)?;
     elastickv_datadir::lock(&**files, dir).map_err(|error| match error {
         LockError::Io { error, .. } => unusable(error),
@@ -38,20 +36,36 @@ pub fn lock(files: &SharedFiles, dir: &Path) -> Result<FileLock, StopReason> {
     })
 }
 
+fn unusable_data_dir(dir: &Path, error: &io::Error) -> StopReason {
+    let dir = dir.display();
+    let remedy = if error.kind() == ErrorKind::NotFound {
+        format!("mount its disk; if this node is new, run `mkdir -p -m 700 {dir}` as its user")
+    } else {
+        "check that it belongs to this user, and is on a writable file system".to_owned()
+    };
+    let stop = StopReason::refused(
+        "DataDirUnusable",
+        format!("cannot use the data directory {dir}: {error}"),
+        remedy,
+    );
+    if error.kind() == ErrorKind::NotADirectory { stop } else { stop.temporary() }
+}
+
 /// Makes the directory private. The operator may have created it with wider permissions.
 fn restrict_access(dir: &Path) -> Result<(), StopReason> {
-    let previous_mode = private_files::restrict_directory(dir);
-    let dir = dir.display();
-    let previous_mode = previous_mode.map_err(|error| {
+    let previous_mode = private_files::restrict_directory(dir).map_err(|error| {
+        if error.kind() != ErrorKind::PermissionDenied {
+            return unusable_data_dir(dir, &error);
+        }
         let what = format!(
-            "other users have access to the data directory {dir}, and its mode cannot be changed: {error}"
+            "other users have access to the data directory {}, and its mode cannot be changed: {error}",
+            dir.display()
         );
         let remedy = "run `chmod 700` on it as its owner, or set --data-dir to a new directory below it";
-        let stop = StopReason::refused("DataDirUnusable", what, remedy);
-        if is_outage(&error) { stop.temporary() } else { stop }
+        StopReason::refused("DataDirUnusable", what, remedy)
     })?;
     if let Some(mode) = previous_mode {
-        let before = format!("{mode:04o}");
+        let (dir, before) = (dir.display(), format!("{mode:04o}"));
         tracing::warn!(%dir, before, "other users had access to the data directory; its mode is now 0700");
     }
     Ok(())
@@ -61,7 +75,7 @@ fn restrict_access(dir: &Path) -> Result<(), StopReason> {
 pub fn probe_file_system(files: &SharedFiles, dir: &Path) -> Result<(), StopReason> {
     let path = dir.join(PROBE);
     atomic_file::replace(&**files, &path, b"probe").and_then(|()| files.remove_file(&path)).map_err(|error| {
-        if error.kind() == std::io::ErrorKind::StorageFull {
+        if error.kind() == ErrorKind::StorageFull {
             let text = format!("no free disk space in {}: {error}", dir.display());
             return StopReason::refused(DISK_FULL, text, "free disk space, then start again");
         }
@@ -81,6 +95,26 @@ pub fn check_has_data(files: &SharedFiles, dir: &Path, identity: &LocalIdentity)
         exists(&elastickv_datadir::log_dir(&group))? || exists(&elastickv_datadir::state_dir(&group))?;
     // The directory of the group may be on a volume that comes late.
     if identity.cluster().is_some() && !has_data { Err(refusal::log_lost().temporary()) } else { Ok(()) }
+}
+
+/// A member already has this directory, so a missing one is never replaced.
+pub fn create_first_group_dir(
+    files: &SharedFiles,
+    dir: &Path,
+    identity: &LocalIdentity,
+) -> Result<(), StopReason> {
+    if identity.cluster().is_some() {
+        return Ok(());
+    }
+    let groups = dir.join(elastickv_datadir::GROUPS_DIR);
+    let control = elastickv_datadir::group_dir(dir, GroupId::CONTROL);
+    for (parent, new) in [(dir, &groups), (&groups, &control)] {
+        files
+            .create_dir(new)
+            .and_then(|()| files.sync_dir(parent))
+            .map_err(|error| refusal::data_dir(new, &error))?;
+    }
+    Ok(())
 }
 
 /// Fails if this build does not support the cluster version in the store of the control group.

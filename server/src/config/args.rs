@@ -26,6 +26,7 @@ Examples:
   A node of a cluster that `elastickv-admin cluster init` has prepared:
     elastickv --config /etc/elastickv/elastickv.yaml
   A single node:
+    mkdir -m 700 d1
     elastickv --node-name n1 --data-dir d1 --cluster-name demo --bootstrap
   The first of three nodes (use the same list on each):
     elastickv --node-name n1 --data-dir d1 --cluster-name demo --listen 127.0.0.1:50051 \\

@@ -43,7 +43,7 @@ macro_rules! settings {
 settings! {
     /// Name of this node; it cannot be changed later.
     NodeName "node-name" Value("NAME"),
-    /// Directory for all data of this node.
+    /// Directory for all data of this node; the node waits until it exists.
     DataDir "data-dir" Value("DIR"),
     /// Name of the cluster; required to create or join one.
     ClusterName "cluster-name" Value("NAME"),

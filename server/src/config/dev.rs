@@ -46,6 +46,8 @@ impl DevDirectory {
         if !SystemFiles.exists(&kek)? && !SystemFiles.exists(&data_dir)? {
             elastickv_kek::file::generate(&kek, &*SystemRandom::shared()).map_err(io::Error::other)?;
         }
+        SystemFiles.create_dir(&data_dir)?;
+        private_files::restrict_directory(&data_dir)?;
         let data_dir = data_dir.to_str().ok_or_else(|| io::Error::other("its path is not UTF-8"))?.to_owned();
         Ok(Self { data_dir, kek: KekUri::File(kek) })
     }

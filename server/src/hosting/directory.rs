@@ -74,7 +74,7 @@ impl ReplicaDirectory {
     /// Makes all existing copies of the directory invalid. Returns `false` if the directory itself is an invalid copy.
     pub fn renew_load_marks(&self, token: LoadToken) -> io::Result<bool> {
         let marks_dir = parent_of(&self.lead_mark);
-        self.files.create_dir_all(marks_dir)?;
+        self.files.create_dir(marks_dir)?;
         self.files.sync_dir(parent_of(marks_dir))?;
         let lead = LoadMarkFile::at(self.files.clone(), self.lead_mark.clone());
         let own = LoadMarkFile::at(self.files.clone(), log_load_mark_path(&self.path));
@@ -90,7 +90,7 @@ impl ReplicaDirectory {
     pub fn create(&self, id: ReplicaId) -> io::Result<()> {
         self.remove_load_mark()?;
         let temporary = self.path.with_extension(TEMPORARY);
-        self.files.create_dir_all(&temporary)?;
+        self.files.create_dir(&temporary)?;
         atomic_file::replace(&*self.files, &temporary.join(ID_FILE), &encode(self.group, id))?;
         self.files.rename(&temporary, &self.path)?;
         self.files.sync_dir(&self.parent)

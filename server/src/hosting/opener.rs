@@ -102,7 +102,7 @@ impl GroupOpener {
         let dir = self.dir(group);
         let state = state_dir(&dir);
         let unusable = |error| refusal::data_dir(&dir, &error);
-        files.create_dir_all(&dir).map_err(unusable)?;
+
         if !files.exists(&state).map_err(unusable)? && files.exists(&log_dir(&dir)).map_err(unusable)? {
             return self.open_replacement(group, "it is missing");
         }

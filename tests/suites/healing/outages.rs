@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use elastickv_proto::v1::ConfigurePlacementRequest;
-use elastickv_test_support::failing_files::{EIO, Failure, FailureRule, FileCall};
+use elastickv_test_support::failing_files::{EACCES, EIO, Failure, FailureRule, FileCall};
 use elastickv_tests::client::Consistency::{Linearizable, Stale};
 use elastickv_tests::cluster::{Cluster, ClusterConfig, Node, kek};
 use elastickv_tests::operator::{admin, admin_on_cluster};
@@ -15,6 +15,7 @@ use elastickv_tests::{scale, test_slots};
 use futures_util::future::try_join_all;
 
 use super::{Layout, YES, key, run_on, value, wait_until_healthy, write};
+use crate::artifacts::setup::Trial;
 
 const ROWS: u64 = 300;
 const VALUE_BYTES: usize = 200;
@@ -250,6 +251,63 @@ async fn the_scrub_does_not_replace_the_missing_directory_of_a_group() -> Result
     finish(cluster).await
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: slow"]
+async fn founders_wait_for_their_data_directories_instead_of_creating_an_empty_cluster() -> Result<()> {
+    let _slot = test_slots::acquire().await?;
+    let mut trial = Trial::new("late-volumes")?;
+    trial.run(&trial.init_line("trial"))?;
+    trial.start_nodes().await?;
+    trial.run("kv put key before-the-outage")?;
+    let dirs = [1, 2, 3].map(|number| trial.node_dir(number).join("data"));
+    trial.nodes.iter().try_for_each(|node| node.kill().map(drop))?;
+    dirs.iter().try_for_each(|dir| std::fs::rename(dir, dir.with_extension("away")))?;
+
+    for (node, dir) in trial.nodes.iter().zip(&dirs) {
+        node.start()?;
+        wait::until_true("the wait", TIMEOUT, async || dir.exists() || node.log().contains("mount its disk"))
+            .await?;
+        ensure!(!dir.exists(), "the node has created {}", dir.display());
+    }
+
+    dirs.iter().try_for_each(|dir| std::fs::rename(dir.with_extension("away"), dir))?;
+    trial.run("cluster wait --for healthy --deadline 90s")?;
+    ensure!(trial.run("kv get key")?.to_string().contains("before-the-outage"));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: slow"]
+async fn nodes_wait_until_they_may_enter_their_data_directories() -> Result<()> {
+    let _slot = test_slots::acquire().await?;
+    let cluster = start("no-access", 3, Layout::OneGroup).await?;
+    cluster.kill(&cluster.node_indexes())?;
+    set_failures(&cluster, &[FailureRule::every(FileCall::Open, EACCES)])?;
+    cluster.start_all()?;
+    wait_for_log(&cluster, "cannot use the data directory").await?;
+    finish(cluster).await
+}
+
+/// The leader of the control group hands over during the recovery, when another node has given up its unreadable log.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "release: slow"]
+async fn one_recovery_gives_up_the_logs_that_stay_unreadable() -> Result<()> {
+    let _slot = test_slots::acquire().await?;
+    let cluster = start("dead-logs", 3, Layout::DataGroups).await?;
+    cluster.kill(&cluster.node_indexes())?;
+    set_failures(&cluster, &[read_errors("/2/log/0"), read_errors("/2/log.aside/0")])?;
+    cluster.start_all()?;
+    wait_for_log(&cluster, "keeps the old log").await?;
+    set_failures(&cluster, &[read_errors("/2/log.aside/0")])?;
+    wait_for_finding(&cluster, "cluster recover --dry-run", "groups/2/log.aside").await?;
+
+    run_on(&cluster, &format!("cluster recover --empty {YES}")).await?;
+
+    wait_until_healthy(&cluster).await?;
+    check_rows(&cluster, ROWS / 2).await?;
+    cluster.finish().await
+}
+
 /// As a service manager would, starts the nodes again that end with a fault. No node may refuse to start.
 async fn supervise(cluster: &Cluster, work: impl Future<Output = Result<()>>) -> Result<()> {
     let restarts = async {
@@ -312,18 +370,23 @@ impl FailingCall {
     }
 }
 
-/// The short version takes every hundredth call.
+/// The short version takes every hundredth call. `ELASTICKV_FIRST_CALL` continues a run that has failed.
 async fn fail_each_call_of_a_start(nodes: usize) -> Result<()> {
     const CLUSTERS: u64 = 6;
     let _slot = test_slots::acquire().await?;
     let step = scale::pick(100, 1);
-    let next_case = Cell::new(2 * rand::random_range::<u64, _>(0..step));
+    let first_call = std::env::var("ELASTICKV_FIRST_CALL")
+        .map_or(Ok(rand::random_range(0..step)), |text| text.parse::<u64>())?;
+    let next_case = Cell::new(2 * first_call);
     let run = async || {
         let cluster = start("failing-starts", nodes, Layout::DataGroups).await?;
         for rows in ROWS + 1.. {
             let case = next_case.get();
             next_case.set(if case.is_multiple_of(2) { case + 1 } else { case + 2 * step - 1 });
             let call = FailingCall { number: case / 2, lasts: case % 2 == 1 };
+            if case.is_multiple_of(200) {
+                println!("{call:?}");
+            }
             write(&cluster.nodes()[0], rows - 1..rows, |_| VALUE_BYTES).await?;
             cluster.kill(&cluster.node_indexes())?;
             call.set(cluster.nodes())?;

@@ -271,9 +271,9 @@ impl Files for FailingFiles {
         self.inner.remove_file(path)
     }
 
-    fn create_dir_all(&self, path: &Path) -> io::Result<()> {
+    fn create_dir(&self, path: &Path) -> io::Result<()> {
         self.failures.check(FileCall::Open, path)?;
-        self.inner.create_dir_all(path)
+        self.inner.create_dir(path)
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {

@@ -7,7 +7,7 @@
 //! directory must be created before its files. This rule applies even if the wrapped file system does not require it.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use elastickv_sys::files::{DiskSpace, File, FileLock, Files, OpenMode, SharedFiles};
@@ -118,13 +118,14 @@ impl Files for RecordingFiles {
         self.call_log.record_call(|| self.inner.remove_file(path), FileOperation::Remove(path.to_owned()))
     }
 
-    fn create_dir_all(&self, path: &Path) -> io::Result<()> {
+    fn create_dir(&self, path: &Path) -> io::Result<()> {
         let mut state = self.call_log.state.lock();
-        self.inner.create_dir_all(path)?;
-        let mut missing: Vec<PathBuf> =
-            path.ancestors().take_while(|dir| !state.disk.has_dir(dir)).map(Path::to_owned).collect();
-        missing.reverse();
-        missing.into_iter().try_for_each(|dir| state.record(FileOperation::CreateDir(dir)).map(drop))
+        self.inner.create_dir(path)?;
+        if state.disk.has_dir(path) {
+            Ok(())
+        } else {
+            state.record(FileOperation::CreateDir(path.to_owned())).map(drop)
+        }
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
@@ -233,7 +234,8 @@ mod tests {
         let (files, call_log) = recorded();
         let (dir, path) = (Path::new("/data/a/b"), Path::new("/data/a/b/file"));
         assert!(files.open(path, OpenMode::New).is_err(), "the directory does not exist");
-        files.create_dir_all(dir).unwrap();
+        files.create_dir(Path::new("/data/a")).unwrap();
+        files.create_dir(dir).unwrap();
         let file = files.open(path, OpenMode::New).unwrap();
         file.write_all_at(b"x", 0).unwrap();
         file.sync_data().unwrap();
@@ -251,7 +253,7 @@ mod tests {
         let (files, call_log) =
             RecordingFiles::over(SystemFiles::shared(), DiskImage::empty(root.path())).unwrap();
         let [d, e] = ["d", "e"].map(|name| root.path().join(name));
-        files.create_dir_all(&d).unwrap();
+        files.create_dir(&d).unwrap();
         let file = files.open(&d.join("a"), OpenMode::New).unwrap();
         files.rename(&d.join("a"), &d.join("b")).unwrap();
         files.rename(&d, &e).unwrap();

@@ -64,7 +64,7 @@ pub fn table(load: LoadToken, storage_cutover: Option<LogIndex>) -> KeyTable {
 pub fn keystore(node: &str) -> Arc<Keystore> {
     let files = MemoryFiles::shared();
     let root = Path::new("/node");
-    files.create_dir_all(root).expect("the directory is created");
+    files.create_dir(root).expect("the directory is created");
     let owner = SidecarOwner { node: node.parse().expect("a valid node name"), cluster: Some(cluster()) };
     let file = SidecarFile::of(files.clone(), root, owner);
     let part = |name: &str| LoadMarkFile::at(files.clone(), root.join(name));

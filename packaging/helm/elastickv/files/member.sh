@@ -86,6 +86,7 @@ prepare() {
     copy_certificates || fail "the member $name has no certificate; create it with" \
         "'elastickv-admin certs node $name --cluster-name $CLUSTER --host $host,...', and run issue-certificates"
     [ -n "$KEK_URI" ] || cp /secret/kek $node
+    [ -d "$data/$name" ] || mkdir -m 700 "$data/$name"
     cat >$node/access.yaml <<END
 certificates:
   - { name: operator, roles: [read, write, monitor, operate, admin] }

@@ -26,7 +26,6 @@ volumeMounts:
   - { name: secret, mountPath: /secret }
   - { name: certificates, mountPath: /certificates }
   - { name: node, mountPath: /run/elastickv }
-  - { name: data, mountPath: /var/lib/elastickv, readOnly: true }
   {{- if .Values.apply.secret }}
   - { name: user-secrets, mountPath: /run/user-secrets, readOnly: true }
   {{- end }}

@@ -54,6 +54,7 @@ spec:
         - name: prepare
           command: [sh, /script/member.sh, prepare]
           {{- include "elastickv.manager" . | nindent 10 }}
+            - { name: data, mountPath: /var/lib/elastickv }
       containers:
         - name: elastickv
           command: [elastickv, --config, /run/elastickv/node/elastickv.yaml]
@@ -98,6 +99,7 @@ spec:
         - name: manage
           command: [sh, /script/member.sh, manage]
           {{- include "elastickv.manager" . | nindent 10 }}
+            - { name: data, mountPath: /var/lib/elastickv, readOnly: true }
       volumes:
         - { name: script, configMap: { name: {{ .Release.Name }} } }
         # The programs refuse a key that all users can read. The mode 288 is 0440.

@@ -75,7 +75,8 @@ pub trait Files: Send + Sync + std::fmt::Debug + 'static {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>>;
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     fn remove_file(&self, path: &Path) -> io::Result<()>;
-    fn create_dir_all(&self, path: &Path) -> io::Result<()>;
+    /// Succeeds if the directory exists. Fails without its parent, because a missing directory may return (ADR 127).
+    fn create_dir(&self, path: &Path) -> io::Result<()>;
     fn remove_dir_all(&self, path: &Path) -> io::Result<()>;
     /// The sorted names in a directory.
     fn list(&self, dir: &Path) -> io::Result<Vec<String>>;
@@ -159,13 +160,6 @@ pub fn is_damage(error: &io::Error) -> bool {
         || matches!(error.kind(), NotFound | UnexpectedEof | InvalidData)
 }
 
-/// Whether a device or a limit has failed, as opposed to a wrong path or mode.
-pub fn is_outage(error: &io::Error) -> bool {
-    use rustix::io::Errno;
-    let outages = [Errno::IO, Errno::MFILE, Errno::NFILE, Errno::STALE, Errno::TIMEDOUT, Errno::NOTCONN];
-    Errno::from_io_error(error).is_some_and(|errno| outages.contains(&errno))
-}
-
 pub type SharedFiles = Arc<dyn Files>;
 
 #[derive(Debug)]
@@ -174,6 +168,11 @@ pub struct SystemFiles;
 impl SystemFiles {
     pub fn shared() -> SharedFiles {
         Arc::new(Self)
+    }
+
+    /// Also creates the missing parents, so it is not for a path inside of a data directory.
+    pub fn create_dir_all(&self, path: &Path) -> io::Result<()> {
+        fs::create_dir_all(path)
     }
 }
 
@@ -222,8 +221,13 @@ impl Files for SystemFiles {
         fs::remove_file(path)
     }
 
-    fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        fs::create_dir_all(path)
+    fn create_dir(&self, path: &Path) -> io::Result<()> {
+        match fs::create_dir(path) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists && fs::metadata(path)?.is_dir() => {
+                Ok(())
+            }
+            created => created,
+        }
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {

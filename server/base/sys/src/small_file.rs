@@ -52,7 +52,7 @@ pub fn verify(files: &dyn Files, path: &Path, expected: &[u8]) -> io::Result<boo
         _ => {}
     }
     if let Some(dir) = path.parent().filter(|dir| !files.exists(dir).unwrap_or(true)) {
-        files.create_dir_all(dir)?;
+        files.create_dir(dir)?;
         dir.parent().map_or(Ok(()), |above| files.sync_dir(above))?;
     }
     atomic_file::replace(files, path, expected).map(|()| false)

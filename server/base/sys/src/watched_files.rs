@@ -203,8 +203,8 @@ impl Files for WatchedFiles {
         self.look_up(path, || self.0.inner.remove_file(path))
     }
 
-    fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        self.count(self.0.inner.create_dir_all(path))
+    fn create_dir(&self, path: &Path) -> io::Result<()> {
+        self.count(self.0.inner.create_dir(path))
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {

@@ -68,7 +68,7 @@ pub mod tests {
     use elastickv_engine::{Batch, LsmEngine, LsmOptions, SharedEngine};
     use elastickv_fsm::GroupKeyspaces;
     use elastickv_keyring::{LoadMark, LoadMarkFile, MismatchedParts};
-    use elastickv_sys::files::{Files as _, SystemFiles};
+    use elastickv_sys::files::SystemFiles;
     use elastickv_types::{ClusterId, GroupId, LoadToken, StoreId};
 
     use super::*;

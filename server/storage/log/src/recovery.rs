@@ -133,7 +133,7 @@ fn ensure_dir(files: &dyn Files, dir: &Path) -> Result<(), LogError> {
     if files.exists(dir).map_err(failed("looking for"))? {
         return Ok(());
     }
-    files.create_dir_all(dir).map_err(failed("creating"))?;
+    files.create_dir(dir).map_err(failed("creating"))?;
     match dir.parent().filter(|parent| !parent.is_empty()) {
         Some(parent) => files.sync_dir(parent).map_err(failed("syncing the parent directory of")),
         None => Ok(()),

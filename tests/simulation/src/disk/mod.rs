@@ -268,8 +268,10 @@ impl Files for Disk {
         Ok(())
     }
 
-    fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        self.begin_change()?.dirs.extend(path.ancestors().map(Path::to_owned));
+    fn create_dir(&self, path: &Path) -> io::Result<()> {
+        let mut state = self.begin_change()?;
+        state.require_dir(path.parent())?;
+        state.dirs.insert(path.to_owned());
         Ok(())
     }
 

@@ -188,7 +188,7 @@ impl SidecarFile {
 
     /// Creates the directory, and makes its name durable.
     fn create_dir(&self) -> io::Result<()> {
-        self.files.create_dir_all(&self.dir)?;
+        self.files.create_dir(&self.dir)?;
         self.files.sync_dir(&self.data_dir)
     }
 

@@ -82,7 +82,7 @@ pub(super) fn remove(files: &dyn Files, stem: &Path) -> io::Result<()> {
 
 impl DownloadFile {
     pub fn create(files: &dyn Files, stem: &Path, id: &DownloadId, key: DownloadKey) -> io::Result<Self> {
-        stem.parent().map_or(Ok(()), |dir| files.create_dir_all(dir))?;
+        stem.parent().map_or(Ok(()), |dir| files.create_dir(dir))?;
         remove(files, stem)?;
         let mut file = Self::open(files, stem, key, OpenMode::New)?;
         if matches!(file.key, DownloadKey::Temporary(_)) {

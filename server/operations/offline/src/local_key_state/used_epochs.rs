@@ -149,6 +149,7 @@ mod tests {
                 let stopped = StoppedNode::new();
                 let locked = stopped.lock();
                 let dir = elastickv_datadir::log_dir(&locked.group_dir(group));
+                SystemFiles.create_dir_all(&locked.group_dir(group)).unwrap();
                 let log = Log::open(SystemFiles::shared(), &dir, group, LogOptions::default()).unwrap();
                 log.append(vec![encrypted_by(node, group)], Box::new(drop)).unwrap();
                 log.close().unwrap();

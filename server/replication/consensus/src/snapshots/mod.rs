@@ -262,7 +262,7 @@ impl Snapshots {
         reserve: u64,
     ) -> Result<Self, SnapshotError> {
         let dir_error = |error| SnapshotError::Dir { dir: dir.display().to_string(), error };
-        files.create_dir_all(dir).map_err(dir_error)?;
+        files.create_dir(dir).map_err(dir_error)?;
         let received_files = ReceivedFiles::new(files.clone());
         let snapshots = Self {
             group,
@@ -350,7 +350,7 @@ impl Snapshots {
     fn restore_dir(&self) -> io::Result<()> {
         match self.dir.parent() {
             Some(parent) if !self.files.exists(&self.dir)? && self.files.exists(parent)? => {
-                self.files.create_dir_all(&self.dir)?;
+                self.files.create_dir(&self.dir)?;
                 self.files.sync_dir(parent)
             }
             _ => Ok(()),

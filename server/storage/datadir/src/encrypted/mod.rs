@@ -123,8 +123,8 @@ impl Files for EncryptedFiles {
         self.inner.remove_file(path)
     }
 
-    fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        self.inner.create_dir_all(path)
+    fn create_dir(&self, path: &Path) -> io::Result<()> {
+        self.inner.create_dir(path)
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {

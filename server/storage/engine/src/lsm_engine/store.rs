@@ -135,7 +135,7 @@ impl LsmStore {
     /// Removes the files that are not in the manifest.
     fn remove_leftovers(&self) -> io::Result<()> {
         let files = &*self.options.files;
-        files.create_dir_all(&self.dir.join(KEYSPACES))?;
+        files.create_dir(&self.dir.join(KEYSPACES))?;
         for version in self.trees().values() {
             version.unlisted_files()?.iter().try_for_each(|path| files.remove_file(path))?;
             version.tree.values.remove_leftovers()?;
@@ -414,7 +414,7 @@ pub(super) fn memory_of(batch: &Batch) -> u64 {
 /// A store that was just closed may still be locked for a moment, if a forked process has not called `exec` yet.
 fn lock_dir(dir: &Path, context: &ErrorContext, options: &LsmOptions) -> Result<FileLock> {
     let failed = |error: io::Error| context.system("locking it", &error);
-    options.files.create_dir_all(dir).map_err(failed)?;
+    options.files.create_dir(dir).map_err(failed)?;
     let deadline = options.clock.now().after(LOCK_TIMEOUT);
     loop {
         if let Some(lock) = options.files.lock(&dir.join(LOCK_FILE)).map_err(failed)? {

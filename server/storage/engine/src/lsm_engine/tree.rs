@@ -246,7 +246,8 @@ impl KeyspaceTree {
         if dirs.iter().all(|dir| self.files().exists(dir).unwrap_or(false)) {
             return Ok(());
         }
-        dirs.iter().try_for_each(|dir| self.files().create_dir_all(dir))?;
+        self.files().create_dir(&self.dir)?;
+        dirs.iter().try_for_each(|dir| self.files().create_dir(dir))?;
         self.dir.ancestors().take(2).try_for_each(|dir| self.files().sync_dir(dir))
     }
 

@@ -1,6 +1,6 @@
 //! Reads fail for a while: the store gives nothing up, and works again afterwards.
 
-use elastickv_sys::files::SystemFiles;
+use elastickv_sys::files::{Files, SystemFiles};
 use elastickv_sys::safety_rules::SafetyRule;
 use elastickv_test_support::failing_files::{EACCES, EIO, FailingFiles, FailureRule, FailureRules, FileCall};
 
@@ -91,6 +91,18 @@ fn compact_during_errors() -> usize {
     let found = engine.find_lost_values(&name("rows"), &lost).unwrap();
     assert!(found.iter().all(|(_, value)| *value == VALUE[..]));
     found.len()
+}
+
+#[test]
+fn a_new_keyspace_does_not_replace_the_missing_directory_of_its_store() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = dir.path().join("store");
+    let (engine, _) = open_failing(&store);
+    SystemFiles.rename(&store, &dir.path().join("away")).unwrap();
+
+    engine.create_keyspace(&name("new")).unwrap_err();
+
+    assert!(!store.exists());
 }
 
 #[test]

@@ -242,7 +242,7 @@ fn control_a_vote_is_forgotten_if_gaps_are_ignored() {
 fn the_notes_keep_their_format() {
     let files = MemoryFiles::shared();
     let dir = Path::new(DIR);
-    files.create_dir_all(dir).unwrap();
+    files.create_dir(dir).unwrap();
     let segment = SegmentId::from_random(0x5e5e_5e5e_5e5e_5e5e);
     let end = LogEnd { vote: vote(3), last: id(3, 1), segment, offset: 344, is_final: false };
     let lost = LostRecords::Entries { last: id(3, 1) };
