@@ -5,13 +5,16 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use elastickv_datadir::{self as datadir, ClusterSecret, IdentityError};
+use elastickv_keyring::SIDECAR_DIR;
 use elastickv_sys::files::SharedFiles;
 use elastickv_sys::random::Random;
+use elastickv_sys::small_file;
 use elastickv_types::{ClusterId, ClusterName, GroupId, LogIndex, NodeName, StoreId};
 use parking_lot::Mutex;
 use subtle::ConstantTimeEq;
 
 use crate::exit::StopReason;
+use crate::refusal;
 
 pub const IDENTITY_DAMAGED: &str = "restore the file from a copy; if there is no copy, keep this data directory, remove \
                                     the member, and join with a new directory under a new name";
@@ -165,15 +168,19 @@ impl LocalIdentity {
 
 /// Fails if the directory has data but no identity file. A new identity would assign the old data to another node.
 fn check_not_orphaned(files: &SharedFiles, dir: &Path) -> Result<(), StopReason> {
-    if !datadir::has_groups(&**files, dir).unwrap_or(false) {
-        return Ok(());
-    }
     let path = datadir::identity_path(dir);
-    Err(StopReason::refused(
-        "IdentityMissing",
-        format!("{} is missing, but the directory contains data of a node", path.display()),
-        IDENTITY_DAMAGED,
-    ))
+    let names = files.list(dir).map_err(|error| refusal::data_dir(dir, &error))?;
+    let has = |wanted: &Path| names.iter().any(|name| dir.join(name) == wanted);
+    let what = format!("{} is missing, but the directory contains data of a node", path.display());
+    let stop = StopReason::refused("IdentityMissing", what, IDENTITY_DAMAGED);
+    if has(&path) || has(&small_file::copy_path(&path)) {
+        // The file has returned since the attempt to read it.
+        Err(stop.temporary())
+    } else if has(&dir.join(datadir::GROUPS_DIR)) || has(&dir.join(SIDECAR_DIR)) {
+        Err(stop)
+    } else {
+        Ok(())
+    }
 }
 
 impl From<IdentityError> for StopReason {
@@ -195,8 +202,10 @@ impl From<IdentityError> for StopReason {
 #[cfg(test)]
 mod tests {
     use elastickv_sys::files::SystemFiles;
+    use elastickv_test_support::failing_files::{ENOENT, FailingFiles, FailureRule, FileCall};
 
     use super::*;
+    use crate::exit::ServerExitCode;
 
     fn load(dir: &Path, name: &str) -> Result<LocalIdentity, StopReason> {
         LocalIdentity::load(&SystemFiles::shared(), dir, &name.parse().unwrap(), || {
@@ -253,8 +262,26 @@ mod tests {
         assert_eq!(refusal(&good.replace("store_id", "stored_id")), "IdentityDamaged");
         assert_eq!(refusal(&good.replace("0101-", "0102-")), "IdentityDamaged");
         assert_eq!(refusal(""), "IdentityDamaged");
-        std::fs::remove_file(&path).unwrap();
-        std::fs::create_dir(dir.path().join("groups")).unwrap();
-        assert_eq!(load(dir.path(), "n1").unwrap_err().name, "IdentityMissing");
+    }
+
+    #[test]
+    fn a_directory_with_files_of_a_node_gets_no_new_identity() {
+        for name in ["groups", "encryption"] {
+            let dir = tempfile::tempdir().unwrap();
+            std::fs::create_dir(dir.path().join(name)).unwrap();
+            assert_eq!(load(dir.path(), "n1").unwrap_err().name, "IdentityMissing");
+            assert!(!datadir::identity_path(dir.path()).exists());
+        }
+    }
+
+    #[test]
+    fn an_identity_that_is_missing_for_a_moment_is_not_replaced() {
+        let dir = tempfile::tempdir().unwrap();
+        let first = load(dir.path(), "n1").unwrap().store_id();
+        let (files, failures) = FailingFiles::over(SystemFiles::shared());
+        failures.add(FailureRule::every(FileCall::Read, ENOENT).on("identity.json"));
+        let loaded = LocalIdentity::load(&files, dir.path(), &"n1".parse().unwrap(), || unreachable!());
+        assert_eq!(loaded.unwrap_err().exit, ServerExitCode::Fault);
+        assert_eq!(load(dir.path(), "n1").unwrap().store_id(), first);
     }
 }
