@@ -11,6 +11,8 @@ use crate::time_text;
 
 /// The clock of a node is never further ahead of wall time than this, unless wall time was corrected.
 pub(crate) const MAX_CLOCK_LEAD_MS: u64 = 1000;
+/// A step is in the manifests that end this long after its beginning.
+const RECORDING_DELAY_MS: u64 = 5000;
 
 /// The highest timestamp that a write can have if it was acknowledged before a wall time.
 fn last_timestamp(manifests: &[Manifest], unix_ms: u64) -> Timestamp {
@@ -22,7 +24,9 @@ fn last_timestamp(manifests: &[Manifest], unix_ms: u64) -> Timestamp {
 /// Whether the manifest after these can still change the result of [`timestamp_of`].
 pub(crate) fn needs_next_manifest(manifests: &[Manifest], unix_ms: u64) -> bool {
     let Some(last) = manifests.last() else { return true };
-    let is_undecided = step_around(manifests, unix_ms).is_some_and(|step| step.end == u64::MAX);
+    // The next step may begin before this one ends, and the error must name a time that can be restored.
+    let is_undecided = step_around(manifests, unix_ms)
+        .is_some_and(|step| last.up_to.unix_ms() < step.end.saturating_add(RECORDING_DELAY_MS));
     is_undecided || last.up_to < last_timestamp(manifests, unix_ms)
 }
 
@@ -85,4 +89,24 @@ fn unusable_periods(manifests: &[Manifest]) -> Vec<Range<u64>> {
     }
     periods.extend(refused_since.map(|since| since..u64::MAX));
     periods
+}
+
+#[cfg(test)]
+mod tests {
+    use elastickv_types::ClockStep;
+
+    use super::*;
+
+    fn manifest(up_to_ms: u64, step: Range<u64>) -> Manifest {
+        let step = ClockStep { from_ms: step.start, until_ms: step.end, outcome: ClockStepOutcome::Accepted };
+        Manifest { up_to: Timestamp::from_unix_ms(up_to_ms), clock_steps: vec![step], ..Manifest::default() }
+    }
+
+    #[test]
+    fn a_refusal_names_the_end_of_a_second_step_that_overlaps_the_first() {
+        let manifests = [manifest(61_000, 10_000..60_000), manifest(96_000, 59_000..90_000)];
+        assert!(needs_next_manifest(&manifests[..1], 30_000));
+        assert!(!needs_next_manifest(&manifests, 30_000));
+        assert_eq!(step_around(&manifests, 30_000), Some(10_000..90_000));
+    }
 }
