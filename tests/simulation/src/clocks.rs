@@ -176,7 +176,8 @@ impl Run {
         let before = operator::wait_until_covered(&self.cluster).await?.until;
 
         let is_small = self.random.random_ratio(1, 4);
-        let step_ms = if is_small { offset_ms + SMALL_JUMP_MS } else { self.step_of(&LARGE_STEPS_MS[1..]) };
+        let small_ms = if self.random.random() { SMALL_JUMP_MS } else { -SMALL_JUMP_MS };
+        let step_ms = if is_small { offset_ms + small_ms } else { self.step_of(&LARGE_STEPS_MS[1..]) };
         tracing::info!("all clocks are wrong by {step_ms} ms");
         self.cluster.nodes.iter().for_each(|node| node.set_wall_offset(step_ms));
         let cluster = self.cluster.clone();

@@ -274,7 +274,7 @@ impl TimeSync {
         let was_wanted = self.follows_steps || state.limit.has_accepted(Instant::now());
         let size_ms = correction_ms.saturating_abs();
         // The writes between a small jump and its measurement have timestamps from before the jump.
-        let is_small_jump = (MAX_UNRECORDED_MS..=MAX_SMALL_CORRECTION_MS).contains(&correction_ms);
+        let is_small_jump = (MAX_UNRECORDED_MS..=MAX_SMALL_CORRECTION_MS).contains(&size_ms);
         if (was_refused && size_ms > WARNING_SKEW_MS)
             || (was_wanted && size_ms > MAX_SMALL_CORRECTION_MS)
             || is_small_jump
