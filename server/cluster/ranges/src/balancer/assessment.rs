@@ -171,7 +171,7 @@ impl Balancer {
         let Some((group, node)) = &assessment.opening else { return Ok(assessment) };
         Err(refused(format!(
             "{node} is still opening its replica of group {group}, which may have the newest data; \
-             if `doctor` says that it keeps an unreadable store, repair its disk; to give that store up, stop the node, \
+             if `doctor` says that it cannot read its files, repair its disk; to give them up, stop the node, \
              move groups/{group} out of its data directory, and start it"
         )))
     }
