@@ -51,6 +51,8 @@ before() {
     *'backup drill'*) wait_for_backup ;;
     *'backup.py'*) cp "$root"/tests/python/{backup,envelopes}.py . ;;
     *'--context new backup restore s3:'*)
+        # The last increment may be from the time in which config/mode was wrong.
+        wait_for_backup "$(elastickv-admin kv put config/checked yes --query /data/commit_ts)"
         elastickv-admin cluster init new "m1=127.0.0.21:$GRPC_PORT" --kek "file:$HOME/prod/kek"
         on-node m1 start
         wait_until_ready --context new
@@ -106,10 +108,10 @@ wait_until_ready() {
     elastickv-admin "$@" cluster wait --for ready --deadline 2m
 }
 
-# Sets `restorable` to a time of the first scheduled backup.
+# wait_for_backup [TIMESTAMP]: sets `restorable` to the end of the scheduled backups, once they have this timestamp.
 wait_for_backup() {
     local deadline=$((SECONDS + 120))
-    while [[ ${restorable-} != [0-9]* ]]; do
+    while [[ ${restorable-} != [0-9]* ]] || ((restorable < ${1-0})); do
         ((SECONDS < deadline))
         restorable=$(elastickv-admin backup list --query '/data/windows/*/until_ts' | tail -n 1)
     done
