@@ -1,6 +1,6 @@
 //! Opens the log and the store of a group with the settings of this node.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -62,8 +62,8 @@ pub struct GroupOpener {
     pub stopwatch: Stopwatch,
     /// Shared by the stores of all groups.
     pub caches: StoreCaches,
-    /// The groups that have not started since their store was replaced.
-    pub replaced: Mutex<BTreeSet<GroupId>>,
+    /// The groups that have not started since their store was replaced, and the last damaged file that was found then.
+    pub replaced: Mutex<BTreeMap<GroupId, Option<PathBuf>>>,
 }
 
 #[derive(Debug)]
@@ -146,7 +146,7 @@ impl GroupOpener {
         let (old, new) = (state_dir(&dir), new_state_dir(&dir));
         let unusable = |error| refusal::store_dir(&old, &error);
         // A disk that cannot read what it has just written would otherwise fill up with stores.
-        if self.replaced.lock().contains(&group) {
+        if self.replaced.lock().contains_key(&group) {
             let what = format!("cannot use the store in {}, which was just rebuilt: {reason}", old.display());
             let remedy = "check the disk; a restart builds another store";
             return Err(StopReason::refused("StoreUnusable", what, remedy).temporary());
@@ -194,11 +194,13 @@ impl GroupOpener {
     ) -> Result<Option<GroupHandle>, StopReason> {
         let progress = group.progress();
         if !is_replacement {
-            self.replaced.lock().remove(&id);
+            if let Some(file) = self.replaced.lock().remove(&id).flatten() {
+                group.replica().record_damage(&file, &"it was found while the store was rebuilt");
+            }
             return Ok(Some(report_waits(group.start(), progress, report).await?));
         }
         let completed = Box::pin(group.complete_store(self.wait_for_old_store(id)));
-        let is_complete = report_waits(completed, progress, report).await.map_err(may_pass)?;
+        let outcome = report_waits(completed, progress, report).await.map_err(may_pass)?;
         let files = &*self.environment.files;
         let dir = self.dir(id);
         let (old, new) = (state_dir(&dir), new_state_dir(&dir));
@@ -206,10 +208,10 @@ impl GroupOpener {
         while in_place(|| LsmEngine::is_in_use(files, &new)).map_err(unusable)? {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        if is_complete {
+        if let Some(damage) = outcome {
             let aside = in_place(|| set_store_aside(files, &dir)).map_err(unusable)?;
             in_place(|| files.rename(&new, &old).and_then(|()| files.sync_dir(&dir))).map_err(unusable)?;
-            self.replaced.lock().insert(id);
+            self.replaced.lock().insert(id, damage.last_file);
             tracing::warn!(group = %id, ?aside, "a new store has replaced the old one, which was set aside");
         }
         Ok(None)

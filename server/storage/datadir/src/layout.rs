@@ -1,17 +1,11 @@
 //! The paths in a data directory.
 
-use std::io;
 use std::path::{Path, PathBuf};
 
-use elastickv_sys::files::Files;
 use elastickv_types::GroupId;
 
 /// The directory of all replicated data, with one subdirectory per group.
 pub const GROUPS_DIR: &str = "groups";
-
-pub fn has_groups(files: &dyn Files, dir: &Path) -> io::Result<bool> {
-    files.exists(&dir.join(GROUPS_DIR))
-}
 
 pub fn group_dir(dir: &Path, group: GroupId) -> PathBuf {
     dir.join(GROUPS_DIR).join(group.to_string())

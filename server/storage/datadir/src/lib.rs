@@ -15,8 +15,7 @@ pub use identity::{
     ClusterSecret, Identity, IdentityError, check_format, identity_path, read_identity, write_identity,
 };
 pub use layout::{
-    GROUPS_DIR, group_dir, has_groups, log_dir, log_load_mark_path, new_state_dir, replica_load_mark_path,
-    state_dir,
+    GROUPS_DIR, group_dir, log_dir, log_load_mark_path, new_state_dir, replica_load_mark_path, state_dir,
 };
 pub use lock::{LOCK_FILE, LockError, lock};
 pub use old_copies::{OldCopy, old_copies, set_aside_stores, set_store_aside};

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, mpsc};
 
 use elastickv_datadir::log_dir;
-use elastickv_engine::SharedEngine;
+use elastickv_engine::{DamageSummary, SharedEngine};
 use elastickv_fsm::PerformError;
 use elastickv_log::{Log, LogError, LostRecords, Vote};
 use elastickv_sys::clock::SharedClock;
@@ -255,27 +255,28 @@ impl PreparedGroup {
     }
 
     /// Fills a store that replaces another one, until the log has all that it still lacks. Then closes the group.
-    /// Returns false if `old_store_opens` ends first, while the replica waits for the copy of another member.
+    /// Returns the damage that it has found, or `None` if `old_store_opens` ends while it waits for a copy.
     pub async fn complete_store(
         mut self,
         old_store_opens: impl Future<Output = ()>,
-    ) -> Result<bool, OpenGroupError> {
+    ) -> Result<Option<DamageSummary>, OpenGroupError> {
         task::in_place(|| self.verify_needed_snapshot())?;
         if let Some(lost) = &self.lost_store {
             tokio::select! {
                 biased;
-                () = old_store_opens => return Ok(false),
+                () = old_store_opens => return Ok(None),
                 file = lost.download(&self.parts, &self.replica, &self.snapshots) => {
                     task::in_place(|| self.adopt_copy(file?))?;
                 }
             }
         }
         let Self { replica, snapshots, .. } = self;
+        let damage = replica.damaged_files();
         if let Some(file) = snapshots.current().filter(|file| file.last() > replica.applied().last) {
             let installed = task::blocking(move || snapshots.install(&replica, file)).await;
             installed.map_err(|error| OpenGroupError::Raft(error.to_string()))??;
         }
-        Ok(true)
+        Ok(Some(damage))
     }
 
     pub fn progress(&self) -> StartProgress {
