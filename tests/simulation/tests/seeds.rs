@@ -245,7 +245,12 @@ fn controls_without_the_rules_for_clock_steps_values_and_backups_are_lost() -> R
 #[test]
 #[ignore = "release: slow control"]
 fn control_a_deposed_leader_with_a_lease_aborts_half_of_a_transaction() -> Result<()> {
-    control("status-without-lease", "slow-clock,slow-link", &["half of a transaction", "wrong total"])
+    // A slow monotonic clock looks like a pause, which would end the lease.
+    control(
+        "status-without-lease,lease-ends-at-pause",
+        "slow-clock,slow-link",
+        &["half of a transaction", "wrong total"],
+    )
 }
 
 #[test]
