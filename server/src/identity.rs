@@ -14,7 +14,6 @@ use parking_lot::Mutex;
 use subtle::ConstantTimeEq;
 
 use crate::exit::StopReason;
-use crate::refusal;
 
 pub const IDENTITY_DAMAGED: &str = "restore the file from a copy; if there is no copy, keep this data directory, remove \
                                     the member, and join with a new directory under a new name";
@@ -169,7 +168,7 @@ impl LocalIdentity {
 /// Fails if the directory has data but no identity file. A new identity would assign the old data to another node.
 fn check_not_orphaned(files: &SharedFiles, dir: &Path) -> Result<(), StopReason> {
     let path = datadir::identity_path(dir);
-    let names = files.list(dir).map_err(|error| refusal::data_dir(dir, &error))?;
+    let names = files.list(dir).map_err(|error| IdentityError::Io { path: dir.to_owned(), error })?;
     let has = |wanted: &Path| names.iter().any(|name| dir.join(name) == wanted);
     let what = format!("{} is missing, but the directory contains data of a node", path.display());
     let stop = StopReason::refused("IdentityMissing", what, IDENTITY_DAMAGED);
