@@ -168,7 +168,8 @@ impl LocalIdentity {
 /// Fails if the directory has data but no identity file. A new identity would assign the old data to another node.
 fn check_not_orphaned(files: &SharedFiles, dir: &Path) -> Result<(), StopReason> {
     let path = datadir::identity_path(dir);
-    let names = files.list(dir).map_err(|error| IdentityError::Io { path: dir.to_owned(), error })?;
+    let unlisted = |error| StopReason::from(IdentityError::Io { path: dir.to_owned(), error }).temporary();
+    let names = files.list(dir).map_err(unlisted)?;
     let has = |wanted: &Path| names.iter().any(|name| dir.join(name) == wanted);
     let what = format!("{} is missing, but the directory contains data of a node", path.display());
     let stop = StopReason::refused("IdentityMissing", what, IDENTITY_DAMAGED);
@@ -267,7 +268,7 @@ mod tests {
     fn a_directory_with_files_of_a_node_gets_no_new_identity() {
         for name in ["groups", "encryption"] {
             let dir = tempfile::tempdir().unwrap();
-            std::fs::create_dir(dir.path().join(name)).unwrap();
+            SystemFiles.create_dir_all(&dir.path().join(name)).unwrap();
             assert_eq!(load(dir.path(), "n1").unwrap_err().name, "IdentityMissing");
             assert!(!datadir::identity_path(dir.path()).exists());
         }

@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 use super::GroupHandle;
 use super::copy::{CopyRequest, CopyResponse};
 use crate::member::Member;
-use crate::replica::{CopiedRow, LostRows};
+use crate::replica::{CopiedRow, LostRows, Replica};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after a round that has left rows unrepaired.
@@ -26,6 +26,43 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 const KEYS_PER_SEARCH: usize = 10_000;
 const KEYS_PER_CALL: usize = 200;
 const MAX_WAITING_READS: usize = 256;
+
+/// The file that has lost a value may be readable again. Returns the keys that are still lost.
+fn repair_from_old_files(
+    replica: &Replica,
+    mut keys: Vec<Bytes>,
+    pins: &ReadPins,
+) -> Result<Vec<Bytes>, RowError> {
+    let own = replica.applied();
+    // The other members may have copies while these files are unreadable.
+    let found =
+        replica.engine.find_lost_values(&replica.keyspaces.rows(own.generation), &keys).unwrap_or_default();
+    let mut repaired = BTreeSet::new();
+    for (key, value) in found {
+        if replica.repair_row(&key, CopiedRow::Intact(value), &own, pins)? {
+            repaired.insert(key);
+        }
+    }
+    if !repaired.is_empty() {
+        replica.persist()?;
+        tracing::warn!(group = replica.group.get(), rows = repaired.len(), "lost rows are readable again");
+    }
+    keys.retain(|key| !repaired.contains(key));
+    Ok(keys)
+}
+
+/// For a replica whose group has not started.
+pub(super) fn repair_all_from_old_files(replica: &Replica) -> Result<(), RowError> {
+    let applied = replica.applied();
+    let (rows, pins) = (replica.keyspaces.rows(applied.generation), ReadPins::new(applied.state.oldest));
+    let mut after = Bytes::new();
+    loop {
+        let keys = replica.engine.lost_values(&rows, &after, KEYS_PER_SEARCH)?;
+        let Some(last) = keys.last() else { return Ok(()) };
+        after = last.clone();
+        repair_from_old_files(replica, keys, &pins)?;
+    }
+}
 
 impl GroupHandle {
     /// Starts the repairs, and lets reads use the copies of other replicas.
@@ -103,7 +140,7 @@ impl GroupHandle {
             let mut keys = task::in_place(|| replica.engine.lost_values(&rows, &after, KEYS_PER_SEARCH))?;
             let Some(last) = keys.last() else { break };
             after = last.clone();
-            keys = task::in_place(|| self.repair_from_old_files(keys, pins))?;
+            keys = task::in_place(|| repair_from_old_files(replica, keys, pins))?;
             for member in self.other_members() {
                 keys = self.repair_from(&member, &keys, pins).await?;
             }
@@ -124,28 +161,6 @@ impl GroupHandle {
             ..left
         };
         Ok(is_intact)
-    }
-
-    /// The file that has lost a value may be readable again. Returns the keys that are still lost.
-    fn repair_from_old_files(&self, mut keys: Vec<Bytes>, pins: &ReadPins) -> Result<Vec<Bytes>, RowError> {
-        let (replica, own) = (self.replica(), self.applied());
-        // The other members may have copies while these files are unreadable.
-        let found = replica
-            .engine
-            .find_lost_values(&replica.keyspaces.rows(own.generation), &keys)
-            .unwrap_or_default();
-        let mut repaired = BTreeSet::new();
-        for (key, value) in found {
-            if replica.repair_row(&key, CopiedRow::Intact(value), &own, pins)? {
-                repaired.insert(key);
-            }
-        }
-        if !repaired.is_empty() {
-            replica.persist()?;
-            tracing::warn!(group = self.id().get(), rows = repaired.len(), "lost rows are readable again");
-        }
-        keys.retain(|key| !repaired.contains(key));
-        Ok(keys)
     }
 
     /// Returns the keys that are still lost.

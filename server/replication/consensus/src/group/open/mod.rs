@@ -297,8 +297,14 @@ impl PreparedGroup {
         if self.parts.log.purged() > self.snapshots.current().and_then(|file| file.last()) {
             let snapshots = self.snapshots.clone();
             let replica = self.replica.clone();
-            let built =
-                task::blocking(move || snapshots.build_with(&replica, 0, SnapshotContent::HeadOnly)).await;
+            let built = task::blocking(move || {
+                // The only voter of a group builds no snapshot while it has lost rows.
+                if replica.has_one_voter() {
+                    super::repair::repair_all_from_old_files(&replica)?;
+                }
+                snapshots.build_with(&replica, 0, SnapshotContent::HeadOnly)
+            })
+            .await;
             built.map_err(|error| OpenGroupError::Raft(error.to_string()))??;
         }
         Ok(())
